@@ -1,26 +1,14 @@
 #!/usr/bin/env bash
 # Measures backup and restore time, and how long a backup pauses writes: on one node, then on three.
-#   bench/backup.sh [GIB]     GIB of 1 MiB objects (default: 2), plus 100,000 1 KiB objects per GiB
-# Run cargo build --release -p minikv -p s3load first. Needs four times GIB of space in MINIKV_BENCH_DIR or a temporary directory.
+#   bench/run.sh backup [GIB]     GIB of 1 MiB objects (default: 2), plus 100,000 1 KiB objects per GiB
+# Needs four times GIB of space in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+# shellcheck source=bench/shared/launcher.sh
+source "$(dirname "$0")/shared/launcher.sh"
 gib=${1:-2}
-target=${CARGO_TARGET_DIR:-target}
-bin=$target/release/minikv load=$target/release/s3load
-[ -x "$bin" ] && [ -x "$load" ] || { echo "first: cargo build --release -p minikv -p s3load" >&2; exit 2; }
-dir=$(mktemp -d "${MINIKV_BENCH_DIR:-/tmp}/minikv-bench.XXXXXX")
-export MINIKV_ROOT_ACCESS_KEY=bench-access-key MINIKV_ROOT_SECRET_KEY=bench-secret-key-for-one-run MINIKV_HTTP_ENDPOINT=http://127.0.0.1:19411
-server=
-trap '[ -z "$server" ] || kill "$server"; wait; rm -rf "$dir"' EXIT
-start() {
-  rm -f "$dir/ready"
-  "$bin" "$@" >"$dir/ready" 2>"$dir/log" &
-  server=$!
-  for _ in $(seq 300); do [ -s "$dir/ready" ] && return; sleep 0.2; done
-  cat "$dir/log" >&2; exit 1
-}
+export MINIKV_HTTP_ENDPOINT=http://$http
 put() {
-  "$load" --endpoint http://127.0.0.1:19410 --access "$MINIKV_ROOT_ACCESS_KEY" --secret "$MINIKV_ROOT_SECRET_KEY" --bucket bench --create-bucket --op put "$@" >/dev/null
+  s3load --bucket bench --create-bucket --op put "$@" >/dev/null
 }
 timed() { # TITLE ARGUMENT...
   local TIMEFORMAT="$1: %1R s"
@@ -37,7 +25,7 @@ pauses() { # Measured under full write load. No write may fail.
   echo "$1: writes waited ${paused[*]} ms"
 }
 
-start server --data-dir "$dir/store" --s3-addr 127.0.0.1:19410 --http-addr 127.0.0.1:19411
+start_server
 put --size 1MiB --count $((gib * 1024))
 put --size 1KiB --count $((gib * 100000)) --concurrency 64
 timed "initial backup" backup "$dir/vault"
@@ -47,7 +35,7 @@ timed "backup with 1 percent more small objects" backup "$dir/vault"
 timed "verify" backup "$dir/vault" --verify
 timed "restore" restore "$dir/vault" --data-dir "$dir/restored"
 pauses "one node"
-kill "$server"; wait "$server"
+stop_server
 rm -r "$dir"/{store,vault,restored}
-start dev-cluster 3 --dir "$dir/cluster" --base-port 19410
+start_cluster
 pauses "three nodes"

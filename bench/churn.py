@@ -1,6 +1,6 @@
 """Measures the bytes repacked per byte uploaded while backups are added and pruned on one node with six drives.
 
-  PYTHONPATH=compat-tests python3 bench/churn.py BINARY
+  bench/run.sh churn BINARY
 
 Each backup uploads 5% of the live data, after a prune has deleted as much. The store has its default release delay.
 The objects are versions of a few keys, so that many share a pack, as in a large store. Needs root and loop devices.

@@ -8,17 +8,23 @@ import argparse
 import os
 import secrets
 import subprocess
-import tempfile
+import sys
 import time
-import urllib.request
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from compare import PER_OPERATION, RELEASE, Cell, measure
-from soak import until
+from compare import PER_OPERATION, Cell, measure
+from harness import responds
+from shared import launcher
+from shared.launcher import (
+    RELEASE,
+    cpu_seconds,
+    scratch,
+    until,
+)
 
 # Garage accepts only keys of this form.
 ACCESS, SECRET = "GK" + "0" * 24, "5" * 64
@@ -35,9 +41,6 @@ ENVIRONMENT = {
     "MINIKV_ROOT_SECRET_KEY": SECRET,
     "MINIO_ROOT_USER": ACCESS,
     "MINIO_ROOT_PASSWORD": SECRET,
-    # Lets MinIO use directories of the root file system as drives.
-    "MINIO_CI_CD": "1",
-    "MINIO_UPDATE": "off",
     "RUST_LOG": "error",
 }
 
@@ -47,37 +50,21 @@ class Store:
     urls: list[str]
     pids: list[int]
 
-    def cpu_seconds(self) -> float:
-        stats = [Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in self.pids]
-        return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
+
+def local_store(*nodes: launcher.Server) -> Store:
+    return Store([f"http://127.0.0.1:{node.port}" for node in nodes], [node.pid for node in nodes])
 
 
 def spawn(stack: ExitStack, command: list[str], log: Path) -> int:
-    output, errors = (stack.enter_context(path.open("wb")) for path in (log, log.with_suffix(".err")))
-    process = stack.enter_context(subprocess.Popen(command, env=os.environ | ENVIRONMENT, stdout=output, stderr=errors))
-    stack.callback(process.terminate)
-    return process.pid
-
-
-def responds(url: str) -> bool:
-    try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=2):
-            return True
-    except OSError:
-        return False
+    return stack.enter_context(launcher.process(command, log, settings=ENVIRONMENT))
 
 
 def start_node(binary: str, stack: ExitStack, home: Path) -> Store:
-    pid = spawn(stack, [binary, "server", f"--data-dir={home}/data"], home / "log")
-    until("the server is ready", partial(responds, "http://127.0.0.1:9001/readyz"), 0.2)
-    return Store(["http://127.0.0.1:9000"], [pid])
+    return local_store(stack.enter_context(launcher.minikv(binary, home, settings=ENVIRONMENT)))
 
 
 def start_cluster(binary: str, stack: ExitStack, home: Path) -> Store:
-    spawn(stack, [binary, "dev-cluster", "3", f"--dir={home}/cluster", "--base-port=9100"], home / "ready")
-    until("the cluster is ready", lambda: (home / "ready").stat().st_size > 0, 0.2)
-    pids = [int((home / f"cluster/node-{node}/pid").read_text()) for node in range(3)]
-    return Store([f"http://127.0.0.1:{9100 + 10 * node}" for node in range(3)], pids)
+    return local_store(*stack.enter_context(launcher.dev_cluster(binary, home, settings=ENVIRONMENT)))
 
 
 def start_minio(binary: str, stack: ExitStack, home: Path) -> Store:
@@ -123,22 +110,31 @@ def start_garage(binary: str, stack: ExitStack, home: Path, hosts: list[str] = H
 
 def row(name: str, store: Store, seconds: int, settle: float) -> list[str]:
     time.sleep(settle)
-    before = store.cpu_seconds()
+    before = cpu_seconds(*store.pids)
     time.sleep(2 * seconds)
-    idle = (store.cpu_seconds() - before) * 500 / seconds
+    idle = (cpu_seconds(*store.pids) - before) * 500 / seconds
     server = [",".join(store.urls), ",".join(map(str, store.pids)), ACCESS, SECRET]
     costs = [measure(name, server, cell, seconds, "us-east-1")[0] for cell in CELLS]
     return [f"{figure:.3g}" for figure in [*costs, idle]]
 
 
+def restart_in_network_namespace() -> None:
+    """MinIO's nodes need addresses that are not loopback addresses."""
+    script = ["ip link set lo up", *(f"ip address add {host}/32 dev lo" for host in HOSTS), 'exec "$@" --isolated']
+    os.execvp("unshare", ["unshare", "--map-root-user", "--net", "sh", "-ec", "\n".join(script), "sh", sys.executable, *sys.argv])
+
+
 def main() -> None:
-    parser = argparse.ArgumentParser("bench/cluster.sh", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser("bench/run.sh cluster", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("seconds", nargs="?", type=int, default=5, help="per operation (default: 5)")
     parser.add_argument("--minikv", default=str(RELEASE / "minikv"), metavar="BINARY")
     parser.add_argument("--garage", metavar="BINARY")
     parser.add_argument("--minio", metavar="BINARY")
     parser.add_argument("--settle", type=float, default=70, metavar="SECONDS", help="time for a cluster to settle (default: 70)")
+    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
+    if not args.isolated:
+        restart_in_network_namespace()
     stores: list[tuple[str, Callable[[str, ExitStack, Path], Store], str | None]] = [
         ("minikv, one node", start_node, args.minikv),
         ("minikv", start_cluster, args.minikv),
@@ -149,8 +145,8 @@ def main() -> None:
     for name, start, binary in stores:
         if binary is None:
             continue
-        with tempfile.TemporaryDirectory(prefix="minikv-cluster.", dir=os.environ.get("MINIKV_BENCH_DIR")) as home, ExitStack() as stack:
-            store = start(binary, stack, Path(home))
+        with scratch() as home, ExitStack() as stack:
+            store = start(binary, stack, home)
             settle = args.settle if len(store.pids) > 1 else 5
             print(f"| {name} | {' | '.join(row(name, store, args.seconds, settle))} |", flush=True)
 

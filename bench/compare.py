@@ -6,26 +6,30 @@ Specify each server as one of:
   ideal                        bench/null-s3, which computes the MD5 and stores nothing
 
 Examples, after `cargo build --release -p minikv -p s3load -p null-s3`:
-  bench/compare.sh minikv=target/release/minikv ideal minio=http://127.0.0.1:9000,$(pidof minio),minioadmin,minioadmin
-  bench/compare.sh one=target/release/minikv,0 two=target/release/minikv,0-1 four=target/release/minikv,0-3
+  bench/run.sh compare minikv=target/release/minikv ideal minio=http://127.0.0.1:9000,$(pidof minio),minioadmin,minioadmin
+  bench/run.sh compare one=target/release/minikv,0 two=target/release/minikv,0-1 four=target/release/minikv,0-3
 """
 
 import argparse
 import json
 import os
-import socket
 import statistics
 import subprocess
 import sys
-import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 
-RELEASE = Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).parent.parent / "target")) / "release"
-ACCESS, SECRET = "bench-access-key", "bench-secret-key-for-one-run"
+from shared import launcher
+from shared.launcher import (
+    ACCESS,
+    RELEASE,
+    SECRET,
+    free_port,
+    is_listening,
+    scratch,
+)
+
 PER_OPERATION, PER_GB = "server_cpu_s_per_1000_ops", "server_cpu_s_per_gb"
 
 
@@ -49,11 +53,6 @@ CELLS = {
 }
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
-
-
 @contextmanager
 def running(server: str) -> Iterator[list[str]]:
     """Returns the URL, process ID, access key and secret key."""
@@ -63,31 +62,16 @@ def running(server: str) -> Iterator[list[str]]:
             sys.exit("specify a running server as NAME=URL,PID,ACCESS,SECRET")
         yield where.split(",", 3)
         return
-    port = free_port()
-    address = f"127.0.0.1:{port}"
-    with tempfile.TemporaryDirectory(prefix="minikv-compare.", dir=os.environ.get("MINIKV_BENCH_DIR")) as data:
-        binary, _, cores = where.partition(",")
-        command = ["taskset", "-c", cores] if cores else []
+    binary, _, cores = where.partition(",")
+    with scratch() as home:
         if server == "ideal":
-            command += [str(RELEASE / "null-s3"), address, ACCESS, SECRET, "--md5"]
+            port = free_port()
+            line = [str(RELEASE / "null-s3"), f"127.0.0.1:{port}", ACCESS, SECRET, "--md5"]
+            with launcher.process(line, home / "log", lambda: is_listening(port)) as pid:
+                yield [f"http://127.0.0.1:{port}", str(pid), ACCESS, SECRET]
         else:
-            command += [binary, "server", "--data-dir", data, "--s3-addr", address, "--http-addr", "127.0.0.1:0"]
-        settings = {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET, "MINIKV_LOG": "error"}
-        with subprocess.Popen(command, env=os.environ | settings, stdout=subprocess.DEVNULL) as process:
-            try:
-                wait_for(process, port)
-                yield [f"http://{address}", str(process.pid), ACCESS, SECRET]
-            finally:
-                process.kill()
-
-
-def wait_for(process: "subprocess.Popen[bytes]", port: int) -> None:
-    while process.poll() is None:
-        with socket.socket() as client:
-            if client.connect_ex(("127.0.0.1", port)) == 0:
-                return
-        time.sleep(0.05)
-    sys.exit("a server exited before it started listening")
+            with launcher.minikv(binary, home, wrapper=["taskset", "-c", cores] if cores else [], settings={"MINIKV_LOG": "error"}) as node:
+                yield [f"http://127.0.0.1:{node.port}", str(node.pid), ACCESS, SECRET]
 
 
 def measure(name: str, server: list[str], cell: Cell, seconds: int, region: str) -> tuple[float, float]:
@@ -109,7 +93,7 @@ def measure(name: str, server: list[str], cell: Cell, seconds: int, region: str)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser("bench/compare.sh", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser("bench/run.sh compare", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("servers", nargs="+", metavar="SERVER")
     parser.add_argument("--cell", action="append", choices=CELLS, help="run only this cell; may be repeated")
     parser.add_argument("--seconds", type=int, default=3, help="duration of each run (default: 3)")

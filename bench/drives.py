@@ -1,6 +1,6 @@
 """Measures one node with six drives under the scheme 4+2, and MinIO with the same drives and parity in the same run.
 
-  bench/drives.sh [--minio BINARY] [--gib N] [SECTION...]
+  bench/run.sh drives [--minio BINARY] [--gib N] [SECTION...]
 
 Run `cargo build --release -p minikv -p s3load` first. The drives are directories in MINIKV_BENCH_DIR or a temporary directory,
 which needs five times N GiB. The sections `writes`, `ingest` and `small` mount loop devices, and therefore need root.
@@ -23,14 +23,25 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from compare import RELEASE, free_port
-from kv import ACCESS, BASIC, SECRET, TICKS
-from soak import until
-from soak_load import MIB, Connection, SoakError
+from harness import OPENER
+from shared import launcher
+from shared.launcher import (
+    ACCESS,
+    RELEASE,
+    SECRET,
+    BenchError,
+    cpu_seconds,
+    memory_mib,
+    scratch,
+    until,
+)
+from shared.signing import BASIC
+from shared.soak_load import MIB, Connection
 
 DRIVES = 6
 BUCKET = "bench"
-OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+BINARY = str(RELEASE / "minikv")
+SETTINGS = {"MINIKV_STORE_RELEASE_AFTER_SECONDS": "5"}
 Report = dict[str, Any]
 
 
@@ -41,41 +52,17 @@ class Options:
     minio: str | None
 
 
-@dataclass
-class Server:
-    process: "subprocess.Popen[bytes]"
-    port: int
-    http_port: int
-
-    def proc(self, name: str) -> str:
-        return Path(f"/proc/{self.process.pid}/{name}").read_text()
-
-    def cpu_seconds(self) -> float:
-        fields = self.proc("stat").rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS
-
-    def rss_mib(self) -> float:
-        return int(self.proc("statm").split()[1]) * os.sysconf("SC_PAGESIZE") / MIB
-
-    def responds(self, path: str) -> bool:
-        if self.process.poll() is not None:
-            raise SoakError("a server has exited")
-        try:
-            with OPENER.open(f"http://127.0.0.1:{self.http_port}{path}", timeout=5):
-                return True
-        except OSError:
-            return False
-
+class Server(launcher.Server):
     def metric(self, name: str) -> float:
         """The sum of all series whose text starts with `name`."""
         with OPENER.open(urllib.request.Request(f"http://127.0.0.1:{self.http_port}/metrics", headers=BASIC), timeout=30) as response:
             return sum(float(line.split()[-1]) for line in response.read().decode().splitlines() if line.startswith(name))
 
     def command(self, *arguments: str) -> Report:
-        line = [str(RELEASE / "minikv"), *arguments, "--json", f"--http-endpoint=http://127.0.0.1:{self.http_port}"]
-        done = subprocess.run(line, env=environment(), capture_output=True, text=True, check=False)
+        line = [BINARY, *arguments, "--json", f"--http-endpoint=http://127.0.0.1:{self.http_port}"]
+        done = subprocess.run(line, env=os.environ | launcher.ENVIRONMENT, capture_output=True, text=True, check=False)
         if not done.stdout:
-            raise SoakError(f"minikv {' '.join(arguments)}: {done.stderr}")
+            raise BenchError(f"minikv {' '.join(arguments)}: {done.stderr}")
         report: Report = json.loads(done.stdout)
         return report
 
@@ -83,11 +70,11 @@ class Server:
         return self.command("erasure", "status")
 
     def load(self, arguments: str) -> Report:
-        line = [str(RELEASE / "s3load"), "--endpoint", f"http://127.0.0.1:{self.port}", "--pids", str(self.process.pid), "--access", ACCESS]
+        line = [str(RELEASE / "s3load"), "--endpoint", f"http://127.0.0.1:{self.port}", "--pids", str(self.pid), "--access", ACCESS]
         line += ["--secret", SECRET, "--bucket", BUCKET, "--create-bucket", "--seed", "1", *arguments.split()]
         done = subprocess.run(line, capture_output=True, text=True, check=False)
         if done.returncode != 0:
-            raise SoakError(f"s3load {arguments}: {done.stdout}{done.stderr}")
+            raise BenchError(f"s3load {arguments}: {done.stdout}{done.stderr}")
         report: Report = json.loads(done.stdout.splitlines()[-1])
         return report
 
@@ -99,54 +86,27 @@ class Server:
 
     def wait_until_idle(self) -> None:
         def is_idle() -> bool:
-            before = self.cpu_seconds()
+            before = cpu_seconds(self.pid)
             time.sleep(2)
-            return self.cpu_seconds() - before < 0.1
+            return cpu_seconds(self.pid) - before < 0.1
 
         until("the server is idle", is_idle)
 
 
-def environment() -> dict[str, str]:
-    minikv = {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET, "MINIKV_STORE_RELEASE_AFTER_SECONDS": "5"}
-    return os.environ | minikv
-
-
-@contextmanager
-def started(line: list[str], env: dict[str, str], home: Path, ports: tuple[int, int], probe: str) -> Iterator[Server]:
-    os.sync()
-    with (home / "log").open("ab") as log, subprocess.Popen(line, env=env, stdout=log, stderr=log) as process:
-        try:
-            server = Server(process, *ports)
-            until("the server is ready", lambda: server.responds(probe))
-            yield server
-        except SoakError:
-            print(*(home / "log").read_text().splitlines()[-10:], sep="\n")
-            raise
-        finally:
-            process.kill()
-
-
 @contextmanager
 def minikv(home: Path, drives: int = DRIVES, data_dir: Path | None = None, is_mirrored: bool = False) -> Iterator[Server]:
-    ports, paths = (free_port(), free_port()), f"{home}/d{{1...{drives}}}"
-    line = [str(RELEASE / "minikv"), "server", "--quiet", f"--s3-addr=127.0.0.1:{ports[0]}", f"--http-addr=127.0.0.1:{ports[1]}"]
-    if is_mirrored:
-        line += [paths]
-    else:
-        line += [f"--data-dir={data_dir or home / 'data'}", *([f"--drives={paths}"] if drives else [])]
-    with started(line, environment(), home, ports, "/readyz") as server:
-        yield server
+    paths = f"{home}/d{{1...{drives}}}"
+    arguments = [paths] if is_mirrored else [f"--data-dir={data_dir or home / 'data'}", *([f"--drives={paths}"] if drives else [])]
+    os.sync()
+    with launcher.minikv(BINARY, home, *arguments, settings=SETTINGS) as server:
+        yield Server(**vars(server))
 
 
 @contextmanager
 def minio(binary: str, home: Path) -> Iterator[Server]:
-    port = free_port()
-    # MINIO_CI_CD allows drives on the root file system.
-    env = {"MINIO_ROOT_USER": ACCESS, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_STORAGE_CLASS_STANDARD": "EC:2", "MINIO_CI_CD": "1"}
-    env |= {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "HOME": str(home)}
-    line = [binary, "server", "--quiet", f"--address=127.0.0.1:{port}", f"{home}/d{{1...{DRIVES}}}"]
-    with started(line, os.environ | env, home, (port, port), "/minio/health/cluster") as server:
-        yield server
+    os.sync()
+    with launcher.minio(binary, home, f"d{{1...{DRIVES}}}", {"MINIO_STORAGE_CLASS_STANDARD": "EC:2"}) as server:
+        yield Server(**vars(server))
 
 
 @contextmanager
@@ -218,12 +178,12 @@ def cpu(options: Options) -> None:
     """Server CPU seconds per GB."""
 
     def row(name: str, server: Server, home: Path, size: int) -> None:
-        before = server.cpu_seconds()
+        before = cpu_seconds(server.pid)
         count = server.fill(size, options.mib)
         if name == "minikv":
             server.command("drive", "flush")
         server.wait_until_idle()
-        write = (server.cpu_seconds() - before) / (count * size * MIB / 1e9)
+        write = (cpu_seconds(server.pid) - before) / (count * size * MIB / 1e9)
         cells = [f"{write:.2f}", f"{read_cost(server, size, count):.2f}", ""]
         if name == "minikv":
             before = server.metric("minikv_drive_read_bytes_total")
@@ -240,7 +200,7 @@ def cpu(options: Options) -> None:
                 server.status()
             cells[2] = f"{read_cost(server, size, count):.2f}"
             if name == "minikv" and not server.metric("minikv_erasure_degraded_reads_total"):
-                raise SoakError("no read was degraded")
+                raise BenchError("no read was degraded")
         print(f"| {size} MiB | {name} | {' | '.join(cells)} |", flush=True)
 
     print("| Objects | Server | PUT, with packing | GET | GET, two drives gone | KiB read for a 4 KiB range |\n|---|---|---|---|---|---|")
@@ -268,7 +228,7 @@ def upload_with_retries(server: Server, mib: int) -> str:
             if status not in (0, 503):
                 break
             time.sleep(min(20, 0.1 * 2**attempt))
-        raise SoakError(f"PUT {index}: status {status}: {text[:300]!r}")
+        raise BenchError(f"PUT {index}: status {status}: {text[:300]!r}")
 
     began = time.monotonic()
     with ThreadPoolExecutor(4) as clients:
@@ -327,7 +287,7 @@ def writes(options: Options) -> None:
                 server = stack.enter_context(minikv(home, is_mirrored=True) if name == "minikv" else minio(options.minio or "", home))
                 server.load("--op put --size 1KiB --count 1")
                 server.wait_until_idle()
-                (bytes_before, flushes_before), cpu_before, began = device_totals(devices), server.cpu_seconds(), time.monotonic()
+                (bytes_before, flushes_before), cpu_before, began = device_totals(devices), cpu_seconds(server.pid), time.monotonic()
                 server.load(f"--op {operation} --size 256MiB --concurrency 4 --count {count} --prefix large/ --timeout 600")
                 if name == "minikv" and server.status()["loose_bytes"]:
                     server.command("drive", "flush")
@@ -335,7 +295,7 @@ def writes(options: Options) -> None:
                 server.wait_until_idle()
                 written, flushes = device_totals(devices)
                 cells = [f"{(written - bytes_before) / uploaded:.2f}", f"{(flushes - flushes_before) / (32 * count):.1f}"]
-                cells += [f"{(server.cpu_seconds() - cpu_before) / uploaded * 1e9:.2f}", f"{uploaded / 1e6 / seconds:.0f}", ""]
+                cells += [f"{(cpu_seconds(server.pid) - cpu_before) / uploaded * 1e9:.2f}", f"{uploaded / 1e6 / seconds:.0f}", ""]
                 if operation == "put":
                     began = time.monotonic()
                     server.load(f"--op get --size 256MiB --concurrency 1 --objects {count} --no-preload --prefix large/ --verify --count 8")
@@ -348,9 +308,9 @@ def crowd(options: Options) -> None:
     with directory(options) as home, minikv(home) as server:
         server.fill(8, 8)
         server.wait_until_idle()
-        idle_mib = server.rss_mib()
+        idle_mib = memory_mib(server.pid)
         server.load("--op put --size 8MiB --concurrency 500 --count 500 --timeout 600")
-        peak_mib = next(int(line.split()[1]) for line in server.proc("status").splitlines() if line.startswith("VmHWM")) / 1024
+        peak_mib = memory_mib(server.pid, "VmHWM")
         fallbacks = server.metric("minikv_erasure_direct_fallbacks_total")
         print(f"peak {peak_mib - idle_mib:.0f} MiB above idle; {fallbacks:.0f} uploads went to the data directory")
 
@@ -364,20 +324,14 @@ def network(options: Options) -> None:
         sockets = subprocess.run(["ss", "-tinH", ports], capture_output=True, text=True, check=True).stdout
         return sum(int(field.split(":")[1]) for field in sockets.split() if field.startswith("bytes_received:"))
 
-    with directory(options) as home:
-        line = [str(RELEASE / "minikv"), "dev-cluster", "3", "--drives=3", f"--dir={home}/cluster", f"--base-port={base}"]
-        with started(line, environment(), home, (base, base + 1), "/readyz") as server:
-            try:
-                until("all drives are online", lambda: server.status()["scheme"] == "6+3")
-                server.fill(1, 1)
-                before, count = bytes_between_nodes(), options.mib // 256
-                server.load(f"--op multipart --size 256MiB --concurrency 4 --count {count} --timeout 600")
-                server.command("drive", "flush")
-                print(f"{(bytes_between_nodes() - before) / (count * 256 * MIB):.2f} bytes between nodes per byte")
-            finally:
-                # A kill would leave its nodes running.
-                server.process.terminate()
-                server.process.wait()
+    with directory(options) as home, launcher.dev_cluster(BINARY, home, "--drives=3", port=base, settings=SETTINGS) as nodes:
+        server = Server(**vars(nodes[0]))
+        until("all drives are online", lambda: server.status()["scheme"] == "6+3")
+        server.fill(1, 1)
+        before, count = bytes_between_nodes(), options.mib // 256
+        server.load(f"--op multipart --size 256MiB --concurrency 4 --count {count} --timeout 600")
+        server.command("drive", "flush")
+        print(f"{(bytes_between_nodes() - before) / (count * 256 * MIB):.2f} bytes between nodes per byte")
 
 
 def rebuild(options: Options) -> None:
@@ -415,10 +369,10 @@ def idle(options: Options) -> None:
     """Memory per drive, and what a start and an idle minute read and write."""
     with directory(options) as home, minikv(home, drives=0) as server:
         time.sleep(10)
-        without = server.rss_mib()
+        without = memory_mib(server.pid)
     with directory(options) as home, minikv(home, drives=48) as server:
         time.sleep(10)
-        print(f"memory per drive: {(server.rss_mib() - without) / 48:.2f} MiB")
+        print(f"memory per drive: {(memory_mib(server.pid) - without) / 48:.2f} MiB")
     with directory(options) as home:
         with minikv(home) as server:
             server.fill(4, options.mib)
@@ -430,7 +384,7 @@ def idle(options: Options) -> None:
             time.sleep(15)
             print(f"bytes of fragments read by the start: {server.metric('minikv_drive_read_bytes_total'):.0f}")
             trace = home / "trace"
-            subprocess.run(["timeout", "60", "strace", "-fqy", "-e", "trace=%file,%desc", "-o", str(trace), "-p", str(server.process.pid)], check=False)
+            subprocess.run(["timeout", "60", "strace", "-fqy", "-e", "trace=%file,%desc", "-o", str(trace), "-p", str(server.pid)], check=False)
             calls = trace.read_text().splitlines()
             on_drives = [call for call in calls if any(f"{home}/d{number}" in call for number in range(1, DRIVES + 1))]
             print(f"system calls on drives in an idle minute: {len(on_drives)} of {len(calls)}", *on_drives[:3], sep="\n")
@@ -440,17 +394,17 @@ SECTIONS: dict[str, Callable[[Options], None]] = {section.__name__: section for 
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser("bench/drives.sh", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser("bench/run.sh drives", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("sections", nargs="*", metavar="SECTION", help=f"{', '.join(SECTIONS)} (default: all)")
     parser.add_argument("--minio", metavar="BINARY", help="MinIO's server, to compare with")
     parser.add_argument("--gib", type=int, default=2, metavar="N", help="data per measurement (default: 2)")
     args = parser.parse_args()
     if unknown := [name for name in args.sections if name not in SECTIONS]:
         parser.error(f"unknown section {unknown[0]}")
-    with tempfile.TemporaryDirectory(prefix="minikv-drives.", dir=os.environ.get("MINIKV_BENCH_DIR")) as home:
+    with scratch() as home:
         for name in args.sections or SECTIONS:
             print(f"\n== {name}: {SECTIONS[name].__doc__}", flush=True)
-            SECTIONS[name](Options(Path(home), args.gib * 1024, args.minio))
+            SECTIONS[name](Options(home, args.gib * 1024, args.minio))
 
 
 if __name__ == "__main__":

@@ -1,42 +1,24 @@
 #!/usr/bin/env bash
 # Measures how cost and memory grow with the object count, by filling one store to 10k, 100k, 1M (and 10M) objects of 1 KiB.
-#   bench/growth.sh [--full] [--batch] [--profile] [LEVEL...]     default: 10000 100000 1000000; --full adds 10000000 (about 20 GB, half an hour)
+#   bench/run.sh growth [--full] [--batch] [--profile] [LEVEL...]     default: 10000 100000 1000000; --full adds 10000000 (about 20 GB, half an hour)
 # --batch fills the store through `_batch`, which is several times faster. --profile prints the most expensive functions of the reads (requires perf).
-# Run cargo build --release -p minikv -p s3load first. Measures at each level: the PUTs that fill the store from the previous level (including
+# Measures at each level: the PUTs that fill the store from the previous level (including
 # background work: server CPU is counted until it is idle again), then PUT, GET, HEAD, LIST, listings with a delimiter, the first and last
-# pages, RSS, disk usage, bytes written, and the time from exec to the first signed HEAD after kill -9 (as in bench/restart.sh).
+# pages, RSS, disk usage, bytes written, and the time from exec to the first signed HEAD after kill -9 (as in restart.sh).
 # Data is stored in MINIKV_BENCH_DIR or a temporary directory. On a shared machine, GROWTH_LOCKS can list files to lock
 # during measurements; the long fills run without the locks.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+# shellcheck source=bench/shared/launcher.sh
+source "$(dirname "$0")/shared/launcher.sh"
 levels=()
 for arg in "$@"; do
   case $arg in --full) full=1 ;; --batch) batch=1 ;; --profile) profile=1 ;; *) levels+=("$arg") ;; esac
 done
 [ ${#levels[@]} -gt 0 ] || levels=(10000 100000 1000000)
 [ -z "${full:-}" ] || levels+=(10000000)
-target=${CARGO_TARGET_DIR:-target}
-bin=$target/release/minikv load=$target/release/s3load
-[ -x "$bin" ] && [ -x "$load" ] || { echo "first: cargo build --release -p minikv -p s3load" >&2; exit 2; }
 read -ra locks <<<"${GROWTH_LOCKS:-}"
-port=${GROWTH_PORT:-19020}
-s3=127.0.0.1:$port http=127.0.0.1:$((port + 1))
-export MINIKV_ROOT_ACCESS_KEY=bench-access-key MINIKV_ROOT_SECRET_KEY=bench-secret-key-for-one-run
-dir=$(mktemp -d "${MINIKV_BENCH_DIR:-/tmp}/minikv-growth.XXXXXX")
-server=
-trap 'kill -9 $server 2>/dev/null || true; rm -rf "$dir"' EXIT
 folders=10
 
-begin() {
-  "$bin" server --data-dir "$dir/store" --s3-addr $s3 --http-addr $http --rpc-addr 127.0.0.1:$((port + 2)) >>"$dir/log" 2>&1 6>&- 7>&- &
-  server=$!
-}
-ready() { until curl -sf http://$http/readyz >/dev/null; do sleep 0.05; done; }
-rss() { awk '/VmRSS/ { printf "%.0f", $2 / 1024 }' "/proc/$server/status"; }
-ticks() { awk '{ print $14 + $15 }' "/proc/$server/stat"; }
-metric() { # NAME [LABELS]: the sum of the metric's series that match LABELS
-  curl -sf http://$http/metrics | awk -v name="$1" -v labels="${2:-}" '{ split($1, part, "{"); if (part[1] == name && index($1, labels)) sum += $2 } END { printf "%.0f", sum }'
-}
 settle() { # Waits until CPU usage over two seconds is below 2% of a core, for at most three minutes.
   local before now
   for _ in $(seq 90); do
@@ -44,9 +26,8 @@ settle() { # Waits until CPU usage over two seconds is below 2% of a core, for a
     [ $((now - before)) -gt 4 ] || return 0
   done
 }
-ask() { curl -sf -o /dev/null -H "x-amz-content-sha256: UNSIGNED-PAYLOAD" --aws-sigv4 aws:amz:us-east-1:s3 --user "$MINIKV_ROOT_ACCESS_KEY:$MINIKV_ROOT_SECRET_KEY" "$@"; }
 drive() { # ARGS...: one run over the existing objects
-  "$load" --endpoint http://$s3 --access "$MINIKV_ROOT_ACCESS_KEY" --secret "$MINIKV_ROOT_SECRET_KEY" --bucket bench --create-bucket --size 1KiB \
+  s3load --bucket bench --create-bucket --size 1KiB \
     --folders $folders --prefix growth/ --seed 1 --pids $server "$@"
 }
 figure() { # NAME JSON
@@ -83,19 +64,16 @@ profiled() { # NAME ARGS...
 }
 
 restarts() { # Three times: kill -9, start, and request the most recently written object.
-  local took=() before round
+  local restarts=() round
   for round in 1 2 3; do
-    ask -X PUT --data-binary "round $round" "http://$s3/bench/last-$round"
-    kill -9 $server; { wait $server; } 2>/dev/null || true
-    before=$(date +%s%N)
-    begin
-    until ask -I "http://$s3/bench/last-$round"; do :; done
-    took+=("$((($(date +%s%N) - before) / 1000000)) ($(($(ticks) * 10)))")
+    signed -X PUT --data-binary "round $round" "http://$s3/bench/last-$round"
+    time_restart "last-$round"
   done
-  echo "  restart after kill -9 to the first signed HEAD: ${took[*]} ms (of server CPU), RSS $(rss) MiB"
+  echo "  restart after kill -9 to the first signed HEAD: ${restarts[*]} ms (of server CPU), RSS $(rss) MiB"
 }
 
-begin; ready; sleep 2
+start_server
+sleep 2
 echo "commit $(git rev-parse --short HEAD), $(date -u +%F), openssl md5 64 KiB: $(openssl speed -seconds 1 -bytes 65536 md5 2>/dev/null | awk '/^md5/ { print $2 }')"
 echo "RSS idle, empty: $(rss) MiB"
 hold() { # Locks the files in GROWTH_LOCKS (at most two).
@@ -105,18 +83,18 @@ hold() { # Locks the files in GROWTH_LOCKS (at most two).
 free() { exec 6>&- 7>&-; }
 have=0
 for level in "${levels[@]}"; do
-  before=($(written)) cpu=$(ticks)
+  written_before=$(written) cpu=$(ticks)
   if [ -n "${batch:-}" ]; then
-    [ "$have" -gt 0 ] || ask -X PUT "http://$s3/bench"
-    result=$(python3 bench/fill.py $http "$have" "$level" $folders)
+    [ "$have" -gt 0 ] || signed -X PUT "http://$s3/bench"
+    result=$(python3 bench/shared/fill.py $http "$have" "$level" $folders)
   else
     result=$(drive --op put --first "$have" --count $((level - have)) --concurrency 64)
   fi
   filled=$(ticks)
   settle
-  after=($(written))
+  written_after=$(written)
   echo "$level objects of 1 KiB"
-  python3 - "$have" "$level" "$cpu" "$filled" "$(ticks)" "$result" "${before[*]}" "${after[*]}" <<'PY'
+  python3 - "$have" "$level" "$cpu" "$filled" "$(ticks)" "$result" "$written_before" "$written_after" <<'PY'
 import json, sys
 have, level, cpu, filled, quiet = map(int, sys.argv[1:6])
 r, n = json.loads(sys.argv[6]), level - have
@@ -137,7 +115,7 @@ PY
   fi
   settle
   echo "  RSS idle again: $(rss) MiB"
-  restarts
+  restarts 6>&- 7>&- # The new server must not inherit the locks.
   free
   settle
 done

@@ -1,6 +1,6 @@
 """Measures the reads and writes on each drive of an idle node over a day, while its metrics and status are read.
 
-  PYTHONPATH=compat-tests python3 bench/idle.py BINARY
+  bench/run.sh idle BINARY
 
 The data directory is separate, and the intervals have their defaults. Needs faketime and a dynamically linked binary.
 The server's timeouts shrink with its day, so use a lower `--speed` on a busy machine.

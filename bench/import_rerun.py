@@ -1,6 +1,6 @@
 """Compares an import from MinIO that has nothing to copy with `mc mirror`, and fails if it takes over twice as long.
 
-  PYTHONPATH=compat-tests python bench/import_rerun.py target/release/minikv
+  bench/run.sh import_rerun target/release/minikv
 
 Prints the medians of five alternating runs. CPU time includes both servers. Requires boto3, and minio and mc in PATH.
 """

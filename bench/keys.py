@@ -1,7 +1,6 @@
-#!/usr/bin/env python3
 """Compares key-value throughput on three nodes with etcd's, over gRPC and in the same run.
 
-  bench/keys.py NAME=BINARY...      for example: bench/keys.py minikv=target/release/minikv etcd=/usr/bin/etcd
+  bench/run.sh keys NAME=BINARY...      for example: bench/run.sh keys minikv=target/release/minikv etcd=/usr/bin/etcd
 
 A binary whose file name is `etcd` is started as etcd, and any other as minikv. Both fsync every write and serve linearizable reads.
 etcd's batches are transactions. The clients use all three nodes. Values have 100 bytes. Requires the grpcio package, and
@@ -10,21 +9,25 @@ etcd's batches are transactions. The clients use all three nodes. Values have 10
 
 import argparse
 import importlib
-import os
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from compare import RELEASE, free_port
-from kv import ACCESS, BASIC, SECRET, TICKS, VALUE
-from soak import until
+from kv import VALUE
+from shared import launcher
+from shared.launcher import (
+    RELEASE,
+    cpu_seconds,
+    free_port,
+    scratch,
+)
+from shared.signing import BASIC
 
 GRPC = importlib.import_module("grpc")
-BASE_PORT = 19410
 BATCH = 1000
 KEYS = [f"kv/key-{number:06}".encode() for number in range(20 * BATCH)]
 # The length of a batch's response if every outcome is only a revision.
@@ -71,10 +74,6 @@ class Cluster:
     ports: list[int]
     pids: list[int]
 
-    def cpu_seconds(self) -> float:
-        stats = [Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in self.pids]
-        return sum(int(stat[11]) + int(stat[12]) for stat in stats) / TICKS
-
     def senders(self, method: str) -> list[Callable[[bytes], bytes]]:
         """One for each node."""
 
@@ -85,25 +84,9 @@ class Cluster:
         return [sender(port) for port in self.ports]
 
 
-@contextmanager
-def process(line: list[str], log: Path) -> Iterator[int]:
-    env = os.environ | {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET}
-    with (
-        log.open("wb") as output,
-        log.with_suffix(".err").open("wb") as errors,
-        subprocess.Popen(line, env=env, stdout=output, stderr=errors) as started,
-    ):
-        try:
-            yield started.pid
-        finally:
-            started.terminate()
-
-
 def start_minikv(stack: ExitStack, binary: str, home: Path) -> Cluster:
-    stack.enter_context(process([binary, "dev-cluster", "3", f"--dir={home}/cluster", f"--base-port={BASE_PORT}"], home / "ready"))
-    until("the cluster is ready", lambda: (home / "ready").stat().st_size > 0, 0.2)
-    pids = [int((home / f"cluster/node-{node}/pid").read_text()) for node in range(3)]
-    return Cluster(MINIKV, [BASE_PORT + 10 * node + 1 for node in range(3)], pids)
+    nodes = stack.enter_context(launcher.dev_cluster(binary, home))
+    return Cluster(MINIKV, [node.http_port for node in nodes], [node.pid for node in nodes])
 
 
 def start_etcd(stack: ExitStack, binary: str, home: Path) -> Cluster:
@@ -113,7 +96,7 @@ def start_etcd(stack: ExitStack, binary: str, home: Path) -> Cluster:
         line = [binary, f"--name={node}", f"--data-dir={home}/{node}", f"--initial-cluster={members}", f"--max-txn-ops={BATCH}"]
         line += [f"--{flag}=http://127.0.0.1:{port}" for flag in ("listen-client-urls", "advertise-client-urls")]
         line += [f"--{flag}={peer}" for flag in ("listen-peer-urls", "initial-advertise-peer-urls")]
-        pids.append(stack.enter_context(process(line, home / f"log-{node}")))
+        pids.append(stack.enter_context(launcher.process(line, home / f"log-{node}")))
     return Cluster(ETCD, ports, pids)
 
 
@@ -128,10 +111,10 @@ def measure(cluster: Cluster, method: str, requests: list[bytes], clients: int, 
         addresses = ",".join(f"127.0.0.1:{port}" for port in cluster.ports)
         authorization = dict(cluster.protocol.metadata).get("authorization", "")
         line = [str(RELEASE / "grpcload"), addresses, method, file.name, str(clients), str(seconds), authorization, f"{shortest}-{longest}"]
-        cpu = cluster.cpu_seconds()
+        cpu = cpu_seconds(*cluster.pids)
         calls, elapsed = subprocess.check_output(line, text=True).split()
     keys = int(calls) * len(KEYS) / len(requests)
-    return f"{keys / float(elapsed):,.0f} ({(cluster.cpu_seconds() - cpu) * 1e6 / keys:.1f})"
+    return f"{keys / float(elapsed):,.0f} ({(cpu_seconds(*cluster.pids) - cpu) * 1e6 / keys:.1f})"
 
 
 def row(cluster: Cluster, seconds: float, settle: float) -> list[str]:
@@ -143,9 +126,9 @@ def row(cluster: Cluster, seconds: float, settle: float) -> list[str]:
         if read(wanted).count(VALUE) != BATCH:
             raise SystemExit("a batch was not stored completely")
     time.sleep(settle)
-    cpu = cluster.cpu_seconds()
+    cpu = cpu_seconds(*cluster.pids)
     time.sleep(seconds)
-    idle = f"{(cluster.cpu_seconds() - cpu) * 1000 / seconds:.0f}"
+    idle = f"{(cpu_seconds(*cluster.pids) - cpu) * 1000 / seconds:.0f}"
     return [
         measure(cluster, protocol.put[0], [protocol.put[1](key) for key in KEYS], 64, seconds),
         measure(cluster, protocol.batch[0], writes, 4, seconds),
@@ -164,9 +147,9 @@ def main() -> None:
     print("| Server | PUT, 64 clients | Batch of 1,000, 4 clients | Read of 1,000, 4 clients | Idle CPU (ms/s) |\n|---|---|---|---|---|")
     for server in args.servers:
         name, _, binary = server.partition("=")
-        with tempfile.TemporaryDirectory(prefix="minikv-keys.", dir=os.environ.get("MINIKV_BENCH_DIR")) as home, ExitStack() as stack:
+        with scratch() as home, ExitStack() as stack:
             start = start_etcd if Path(binary).name == "etcd" else start_minikv
-            print(f"| {name} | {' | '.join(row(start(stack, binary, Path(home)), args.seconds, args.settle))} |", flush=True)
+            print(f"| {name} | {' | '.join(row(start(stack, binary, home), args.seconds, args.settle))} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -1,77 +1,27 @@
-"""Compares the cost of the key-value API with S3 in the same run: bench/kv.py BINARY
+"""Compares the cost of the key-value API with S3 in the same run.
 
 CPU is server time (user and system) per call. Unless stated otherwise, one client uses four connections.
 The gRPC measurements require the grpcio package.
 """
 
-import base64
-import hashlib
-import hmac
+import argparse
 import http.client
 import importlib.util
 import json
-import os
 import socket
-import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable
-from datetime import UTC, datetime
-from pathlib import Path
 
-ACCESS, SECRET = "bench-access-key", "bench-secret-key-for-one-run"
+from shared import launcher
+from shared.launcher import Server, cpu_seconds, memory_mib, scratch
+from shared.signing import BASIC, signed
+
 S3, HTTP = 19030, 19031
-BASIC = {"Authorization": "Basic " + base64.b64encode(f"{ACCESS}:{SECRET}".encode()).decode()}
 CONNECTIONS = 4
 KEYS = 4000
 VALUE = b"v" * 100
-TICKS = os.sysconf("SC_CLK_TCK")
-
-
-def signed(service: str, port: int, method: str, path: str, query: str = "") -> dict[str, str]:
-    """Returns request headers signed with Signature Version 4. `query` must be encoded and sorted by name."""
-    now = datetime.now(UTC).strftime("%Y%m%dT%H%M%SZ")
-    day = now[:8]
-    headers = {"host": f"127.0.0.1:{port}", "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
-    names = ";".join(headers)
-    lines = "".join(f"{name}:{value}\n" for name, value in headers.items())
-    canonical = f"{method}\n{path}\n{query}\n{lines}\n{names}\nUNSIGNED-PAYLOAD"
-    scope = f"{day}/us-east-1/{service}/aws4_request"
-    text = f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}"
-    key = f"AWS4{SECRET}".encode()
-    for part in (day, "us-east-1", service, "aws4_request"):
-        key = hmac.digest(key, part.encode(), "sha256")
-    signature = hmac.new(key, text.encode(), "sha256").hexdigest()
-    headers["Authorization"] = f"AWS4-HMAC-SHA256 Credential={ACCESS}/{scope}, SignedHeaders={names}, Signature={signature}"
-    return headers
-
-
-class Server:
-    def __init__(self, binary: str, directory: Path) -> None:
-        self.directory = directory
-        environment = os.environ | {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET}
-        ports = ["--s3-addr", f"127.0.0.1:{S3}", "--http-addr", f"127.0.0.1:{HTTP}"]
-        log = (directory / "log").open("wb")
-        command = [binary, "server", "--data-dir", str(directory / "store"), *ports]
-        self.process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
-        for _ in range(200):
-            try:
-                if call(connect(HTTP), "GET", "/readyz")[0] == 200:
-                    return
-            except OSError:
-                pass
-            time.sleep(0.05)
-        sys.exit(f"the server failed to start: {(directory / 'log').read_text()}")
-
-    def cpu(self) -> float:
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS
-
-    def memory(self) -> float:
-        lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
-        return int(next(line for line in lines if line.startswith("VmRSS")).split()[1]) / 1024
 
 
 def connect(port: int) -> http.client.HTTPConnection:
@@ -113,13 +63,13 @@ def measure(server: Server, name: str, port: int, count: int, work: Work, connec
             work(connection, number)
             times.append(time.perf_counter() - begun)
 
-    before = server.cpu()
+    before = cpu_seconds(server.pid)
     threads = [threading.Thread(target=run, args=(first,)) for first in range(connections)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    cpu = (server.cpu() - before) * 1000 / count
+    cpu = (cpu_seconds(server.pid) - before) * 1000 / count
     print(f"{name:42} {cpu:7.3f} ms CPU   {quantiles(times)}", flush=True)
 
 
@@ -189,14 +139,14 @@ def watcher(token: str, prefix: str) -> socket.socket:
 def delays(server: Server, connection: http.client.HTTPConnection, others: int) -> None:
     """Measures the delay from a PUT response until a watcher reads the event. `others` more watchers watch keys that do not change."""
     token = watch_token(connection)
-    memory = server.memory()
+    memory = memory_mib(server.pid)
     crowd = [watcher(token, "quiet/") for _ in range(others)]
     for stream in crowd:
         stream.recv(1 << 16)
-    memory = server.memory() - memory
-    before = server.cpu()
+    memory = memory_mib(server.pid) - memory
+    before = cpu_seconds(server.pid)
     time.sleep(5)
-    idle = (server.cpu() - before) / 5 * 100
+    idle = (cpu_seconds(server.pid) - before) / 5 * 100
     stream = watcher(token, "event/")
     seen: dict[str, float] = {}
 
@@ -213,12 +163,12 @@ def delays(server: Server, connection: http.client.HTTPConnection, others: int) 
     reader = threading.Thread(target=read)
     reader.start()
     acknowledged: dict[str, float] = {}
-    before = server.cpu()
+    before = cpu_seconds(server.pid)
     for number in range(500):
         key = f"bench/event/{number}"
         ok(call(connection, "PUT", f"/kv/v1/{key}", VALUE))
         acknowledged[key] = time.perf_counter()
-    cpu = (server.cpu() - before) * 1000 / 500
+    cpu = (cpu_seconds(server.pid) - before) * 1000 / 500
     reader.join()
     late = [max(seen[key] - acknowledged[key], 0.0) for key in acknowledged]
     name = f"event after its PUT, {others + 1} watchers"
@@ -229,15 +179,10 @@ def delays(server: Server, connection: http.client.HTTPConnection, others: int) 
 
 
 def main() -> None:
-    if len(sys.argv) != 2:
-        sys.exit(__doc__)
-    with tempfile.TemporaryDirectory() as directory:
-        server = Server(sys.argv[1], Path(directory))
-        try:
-            run(server)
-        finally:
-            server.process.terminate()
-            server.process.wait()
+    parser = argparse.ArgumentParser("bench/run.sh kv", description=__doc__)
+    parser.add_argument("binary")
+    with scratch() as home, launcher.minikv(parser.parse_args().binary, home, port=S3) as server:
+        run(server)
 
 
 def run(server: Server) -> None:

@@ -15,7 +15,11 @@ from typing import Any
 from accidents.client import ROOT
 from accidents.lab import Lab, form_store
 from accidents.tenants import add_keys
-from compare import RELEASE, free_port, wait_for
+from shared import launcher
+from shared.launcher import (
+    RELEASE,
+    cpu_seconds,
+)
 
 KEYS, FOLDERS = 50_000, 500
 SECONDS = 2
@@ -34,8 +38,7 @@ def s3load(address: str, *options: str) -> Any:
 
 
 def cpu_ms(pids: list[int]) -> float:
-    stats = [Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in pids]
-    return sum(int(stat[11]) + int(stat[12]) for stat in stats) * 1000 / os.sysconf("SC_CLK_TCK")
+    return 1000 * cpu_seconds(*pids)
 
 
 def idle_ms_per_second(pids: list[int]) -> float:
@@ -71,22 +74,14 @@ def measure_minikv(binary: str, count: int, keys: int) -> list[float]:
 
 
 def measure_minio(binary: str) -> list[float]:
-    with Lab(binary) as lab:
-        port = free_port()
-        address = f"127.0.0.1:{port}"
-        settings = lab.environment | {"MINIO_ROOT_USER": ROOT[0], "MINIO_ROOT_PASSWORD": ROOT[1], "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
-        with subprocess.Popen([binary, "server", "--quiet", "--address", address, str(lab.home / "data")], env=settings) as process:
-            try:
-                wait_for(process, port)
-                time.sleep(2)
-                s3load(address, "--op", "put", "--create-bucket", "--size", "1", "--prefix", "", "--folders", str(FOLDERS), "--count", str(KEYS))
-                return column(address, [process.pid])
-            finally:
-                process.kill()
+    with Lab(binary) as lab, launcher.minio(binary, lab.home, settings={"MINIO_ROOT_USER": ROOT[0], "MINIO_ROOT_PASSWORD": ROOT[1]}) as server:
+        address = f"127.0.0.1:{server.port}"
+        s3load(address, "--op", "put", "--create-bucket", "--size", "1", "--prefix", "", "--folders", str(FOLDERS), "--count", str(KEYS))
+        return column(address, [server.pid])
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser("bench/listings.sh", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser("bench/run.sh listings", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binaries", nargs="+", metavar="BINARY", type=os.path.abspath)
     parser.add_argument("--minio", metavar="BINARY")
     parser.add_argument("--keys", type=int, help="the number of keys in the additional column, such as 10000000")

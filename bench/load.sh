@@ -1,35 +1,23 @@
 #!/usr/bin/env bash
 # Measures the server under stressful loads and prints each result next to its limit. Clients are separate processes on this machine.
-#   bench/load.sh [PART...]     default: uploads idle overload metadata; run cargo build --release -p minikv -p s3load first
+#   bench/run.sh load [PART...]     default: uploads idle overload metadata
 #   uploads    200 parallel uploads of 100 MiB at full speed; stopped after LOAD_UPLOAD_SECONDS (25) to avoid using 20 GB of disk
 #   idle       10,000 idle connections and 1,000 uploads of 64 KiB at 1 KiB/s alongside a fast client; the uploads must finish
 #   overload   3,000 connections writing at once: some are served, the rest get SlowDown, and none times out
 #   metadata   HEAD and PUT 1 KiB at a steady rate, alone and alongside two uploads at full speed
 # Data is stored in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+# shellcheck source=bench/shared/launcher.sh
+source "$(dirname "$0")/shared/launcher.sh"
 parts=("$@")
 [ ${#parts[@]} -gt 0 ] || parts=(uploads idle overload metadata)
-target=${CARGO_TARGET_DIR:-target}
-bin=${MINIKV_BENCH_BIN:-$target/release/minikv} load=$target/release/s3load
-[ -x "$bin" ] && [ -x "$load" ] || { echo "first: cargo build --release -p minikv -p s3load" >&2; exit 2; }
 ulimit -n "$(ulimit -Hn)"
-port=${LOAD_PORT:-19040}
-s3=127.0.0.1:$port http=127.0.0.1:$((port + 1))
-export MINIKV_ROOT_ACCESS_KEY=bench-access-key MINIKV_ROOT_SECRET_KEY=bench-secret-key-for-one-run
-dir=$(mktemp -d "${MINIKV_BENCH_DIR:-/tmp}/minikv-load.XXXXXX")
-server= others=()
-trap 'kill -9 $server "${others[@]}" 2>/dev/null || true; rm -rf "$dir"' EXIT
+others=()
 
-begin() {
-  "$bin" server --data-dir "$dir/store" --s3-addr $s3 --http-addr $http --rpc-addr 127.0.0.1:$((port + 2)) >>"$dir/log" 2>&1 &
-  server=$!
-  until curl -sf http://$http/readyz >/dev/null; do sleep 0.05; done
-  sleep 1
-}
-end() { kill $server; wait $server 2>/dev/null || true; rm -rf "$dir/store"; others=(); }
+begin() { start_server; sleep 1; }
+end() { stop_server; others=(); }
 mib() { awk -v name="$1:" '$1 == name { printf "%.0f", $2 / 1024 }' "/proc/$server/status"; }
-drive() { "$load" --endpoint http://$s3 --access "$MINIKV_ROOT_ACCESS_KEY" --secret "$MINIKV_ROOT_SECRET_KEY" --bucket bench --create-bucket "$@"; }
+drive() { s3load --bucket bench --create-bucket "$@"; }
 field() { python3 -c 'import json, sys; print(json.load(open(sys.argv[1])).get(sys.argv[2], 0))' "$1" "$2"; }
 verdict() { # TEXT VALUE BOUND: passes if VALUE <= BOUND
   awk -v text="$1" -v value="$2" -v bound="$3" 'BEGIN { printf "%-4s %s: %.2f (at most %.2f)\n", value <= bound ? "ok" : "OVER", text, value, bound }'

@@ -1,10 +1,10 @@
 """Compares the server's CPU time for every operation in a small store, and in one with ten times the unrelated items.
 
-  PYTHONPATH=compat-tests python3 bench/operations.py BINARY [SCENARIO...]
+  bench/run.sh operations BINARY [SCENARIO...]
 
 The items are tenants, buckets, objects, users, groups, access keys, policies, quotas, rules, targets and sites. The run fails if an
 operation of the route tables has no call, or if its cost grows over 1.5 times as much as its response.
-WHOLE_STORE and EVERY_SHARD list the exceptions.
+WHOLE_STORE lists the exceptions.
 
 It measures the usual cost on one node, not rare work such as building an index. It omits what has no row in those tables:
 gRPC, watches, browser forms, websites, S3 Control, the console and most of STS. Needs the Python packages minio and cryptography.
@@ -18,16 +18,14 @@ from pathlib import Path
 
 from accidents.lab import Lab, form_store, isolate
 from accidents.node import Node
-from operations_calls import SCENARIOS, Scenario
-from operations_store import Peers, Samples, Store
+from shared.operations_calls import SCENARIOS, Scenario
+from shared.operations_store import Peers, Samples, Store
 
 GROWTH, TOLERANCE = 10, 1.5
 # A scenario gets another batch of rounds as long as one of its calls is over the limit.
 ROUNDS, BATCHES = 5, 4
 # Calls to which no item is unrelated.
 WHOLE_STORE = {"auditVerify": "checks every record", "usageHistory": "adds up all tenants", "minio:Info": "counts all buckets"}
-# These miss the tolerance, and get twice that limit: they seek in all 256 shards, and a seek is slower in a larger engine.
-EVERY_SHARD = {"ListObjectVersions", "ListMultipartUploads", "rewindBucket", "resync", "drives", "erasure", "changeImpact", "flushDrives"}
 
 
 def routed_operations(node: Node) -> set[str]:
@@ -43,14 +41,12 @@ def routed_operations(node: Node) -> set[str]:
 
 
 def reason_to_grow(name: str, small: Samples, large: Samples) -> str:
-    if name in EVERY_SHARD:
-        return "seeks in every shard"
     return "larger response" if large.response_bytes > TOLERANCE * small.response_bytes else WHOLE_STORE.get(name, "")
 
 
 def is_too_costly(name: str, small: Samples, large: Samples) -> bool:
     growth = GROWTH if name in WHOLE_STORE else max(1, large.response_bytes / max(1, small.response_bytes))
-    return large.cost > small.cost * TOLERANCE * growth * (2 if name in EVERY_SHARD else 1)
+    return large.cost > small.cost * TOLERANCE * growth
 
 
 def measure(scenario: Scenario, small: Store, large: Store) -> list[tuple[str, Samples, Samples]]:

@@ -30,7 +30,7 @@ from accidents.tenants import (
     stalled_downloads,
     terms,
 )
-from compare import RELEASE
+from shared.launcher import RELEASE
 
 Result = dict[str, Any]
 # Stalled downloads use bandwidth until their buffers are full. Only the quiet tenant is measured meanwhile.
@@ -125,7 +125,7 @@ def prepare(lab: Lab, has_gateway: bool, drives: int, settle: int) -> tuple[Node
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser("bench/overload.sh", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser("bench/run.sh overload", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--load", action="append", choices=LOADS, help="run only this load; may be repeated")
     parser.add_argument("--only", choices=["node", "gateway"])

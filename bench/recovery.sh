@@ -1,32 +1,18 @@
 #!/usr/bin/env bash
 # Measures how fast an empty disk is rebuilt, and the effect on clients: one of three nodes loses its disk and is replaced by a new node.
-#   bench/recovery.sh [GIB] [--interrupt]     GIB of 1 MiB objects (default: 2); --interrupt: kill -9 the new node halfway through
-# Run cargo build --release -p minikv -p s3load first. Needs four times GIB of space in MINIKV_BENCH_DIR or a temporary directory.
+#   bench/run.sh recovery [GIB] [--interrupt]     GIB of 1 MiB objects (default: 2); --interrupt: kill -9 the new node halfway through
+# Needs four times GIB of space in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+# shellcheck source=bench/shared/launcher.sh
+source "$(dirname "$0")/shared/launcher.sh"
 gib=2 interrupt=
 for argument in "$@"; do
   case $argument in --interrupt) interrupt=yes ;; *) gib=$argument ;; esac
 done
-target=${CARGO_TARGET_DIR:-target}
-bin=$target/release/minikv load=$target/release/s3load
-[ -x "$bin" ] && [ -x "$load" ] || { echo "first: cargo build --release -p minikv -p s3load" >&2; exit 2; }
-dir=$(mktemp -d "${MINIKV_BENCH_DIR:-/tmp}/minikv-bench.XXXXXX")
-export MINIKV_ROOT_ACCESS_KEY=bench-access-key MINIKV_ROOT_SECRET_KEY=bench-secret-key-for-one-run
-cluster= new= clients=
-stop() {
-  touch "$dir/done"
-  for pid in $clients $cluster $new; do kill "$pid" 2>/dev/null || true; wait "$pid" 2>/dev/null || true; done
-  rm -rf "$dir"
-}
-trap stop EXIT
-"$bin" dev-cluster 3 --dir "$dir/cluster" --base-port 19310 >"$dir/ready" 2>"$dir/cluster.log" &
-cluster=$!
-for _ in $(seq 300); do [ -s "$dir/ready" ] && break; sleep 0.2; done
-[ -s "$dir/ready" ] || { cat "$dir/cluster.log" >&2; exit 1; }
-two=http://127.0.0.1:19310,http://127.0.0.1:19320
+start_cluster
+endpoints=http://$s3,http://127.0.0.1:$((port + 10)) admin=http://$http
+use_port $((port + 30)) # of the new node
 
-s3load() { "$load" --endpoint "$two" --access "$MINIKV_ROOT_ACCESS_KEY" --secret "$MINIKV_ROOT_SECRET_KEY" "$@"; }
 # A low, steady request rate, so that latencies reflect the store rather than queueing.
 small() { s3load --bucket small --create-bucket --op mixed --size 4KiB --concurrency 8 --rate 100 --duration 5 >>"$dir/$1"; }
 told() { # FILE: has one line per five-second interval
@@ -37,22 +23,16 @@ median = lambda name: sorted(run[name] for run in runs)[len(runs) // 2]
 print("p50 %.1f ms, p99 %.1f ms (medians of %d 5-second intervals), max %.0f ms, errors %d" % (
     median("p50_ms"), median("p99_ms"), len(runs), max(run["max_ms"] for run in runs), sum(run["errors"] for run in runs)))' "$dir/$1"
 }
-status() { "$bin" cluster status --json --http-endpoint http://127.0.0.1:19311; }
-start_new() {
-  "$bin" server --data-dir "$dir/new" --s3-addr 127.0.0.1:19340 --http-addr 127.0.0.1:19341 --rpc-addr 127.0.0.1:19342 --advertise-addr 127.0.0.1:19342 \
-    --zone node-2 "$@" >>"$dir/new.log" 2>&1 &
-  new=$!
-}
-written() { # Bytes that the new node has written to its logs since it last started
-  curl -sf -u "$MINIKV_ROOT_ACCESS_KEY:$MINIKV_ROOT_SECRET_KEY" http://127.0.0.1:19341/metrics | awk '/^minikv_log_written_bytes_total/ { sum += $2 } END { printf "%.0f\n", sum }'
-}
+status() { "$bin" cluster status --json --http-endpoint "$admin"; }
+start_new() { spawn_server --advertise-addr "$rpc" --zone node-2 "$@"; }
+written() { metric minikv_log_written_bytes_total; } # since the new node last started
 
 s3load --bucket large --create-bucket --op put --size 1MiB --concurrency 8 --count $((gib * 1024)) >"$dir/fill"
 for _ in 1 2 3 4 5; do small before; done
 echo "before: $(told before)"
 kill -9 "$(cat "$dir/cluster/node-2/pid")"
 rm -rf "$dir/cluster/node-2"
-invitation=$("$bin" cluster token --json --http-endpoint http://127.0.0.1:19311 | python3 -c 'import json, sys; t = json.load(sys.stdin); print(t["token"] + "@" + t["address"])')
+invitation=$("$bin" cluster token --json --http-endpoint "$admin" | python3 -c 'import json, sys; t = json.load(sys.stdin); print(t["token"] + "@" + t["address"])')
 sleep 5
 began=$(date +%s.%N)
 start_new --join "$invitation" --replace 3
@@ -60,12 +40,11 @@ while [ ! -e "$dir/done" ]; do small meanwhile; done &
 clients=$!
 lost=0
 while sleep 1; do
-  kill -0 $new 2>/dev/null || { tail -n 5 "$dir/new.log" >&2; exit 1; }
-  now=$(written || echo 0)
+  kill -0 $server 2>/dev/null || { tail -n 5 "$dir/log" >&2; exit 1; }
+  now=$(written) || now=0
   if [ -n "$interrupt" ] && [ "$now" -gt $((gib << 29)) ]; then
-    interrupt= lost=$now
-    kill -9 $new
-    wait $new 2>/dev/null || true
+    interrupt='' lost=$now
+    kill_server
     start_new
     continue
   fi
@@ -79,5 +58,4 @@ seconds=$(python3 -c "import time; print(round(time.time() - $began, 1))")
 touch "$dir/done"
 python3 -c "print('%d GiB recovered in $seconds s: %.0f MB/s; the new node wrote %.2f times as much' % ($gib, $gib * 1073.741824 / $seconds, ($(written) + $lost) / ($gib * 1073741824)))"
 wait "$clients"
-clients=
 echo "during recovery: $(told meanwhile)"

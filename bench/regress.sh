@@ -12,15 +12,14 @@
 # them and compares with that, unless its sources are the same.
 # Requires valgrind and curl. Instruction counts are not timings: callgrind lacks AVX-512 and SHA-NI, and counts each iteration of `rep movsb`.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+MINIKV_BENCH_DIR=/dev/shm
+# shellcheck source=bench/shared/launcher.sh
+source "$(dirname "$0")/shared/launcher.sh"
 limit=${REGRESS_LIMIT:-3}
 command -v valgrind >/dev/null || { echo "valgrind is not installed: apt-get install valgrind" >&2; exit 2; }
-[ $# -ge 1 ] || { sed -n '3,7s/^# *//p' "$0" >&2; exit 2; }
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+[ $# -ge 1 ] || { sed -n '3,7s/^# *//p' bench/regress.sh >&2; exit 2; }
 work=$(mktemp -d)
-dir=$(mktemp -d -p /dev/shm)
-server=
-trap 'kill -9 $server 2>/dev/null || true; rm -rf "$work" "$dir"' EXIT
+trap 'clean_up; rm -rf "$work"' EXIT
 
 build() { # COMMIT-or-empty DESTINATION
   if [ -z "$1" ]; then
@@ -46,33 +45,29 @@ tools="# $(rustc -V), glibc $(ldd --version | awk 'NR == 1 { print $NF }'), $(un
 if [ "$1" = --binaries ]; then
   before=$2 after=$3
 elif [ "$1" = --recorded ] || [ "$1" = --record ] || [ "$1" = --users ]; then
-  before= after=$2
+  before='' after=$2
 else
   before=$work/before after=$work/after
   build "$1" "$before"
   build "${2:-}" "$after"
 fi
 [ -x "$target/release/s3load" ] || cargo build --release --locked --quiet -p s3load
-export MINIKV_ROOT_ACCESS_KEY=bench-access-key MINIKV_ROOT_SECRET_KEY=bench-secret-key-for-one-run
-access=$MINIKV_ROOT_ACCESS_KEY secret=$MINIKV_ROOT_SECRET_KEY bucket=bench prefix= rounds="1 2 3 4"
-load() { "$target/release/s3load" --endpoint http://127.0.0.1:19020 --access "$access" --secret "$secret" --bucket "$bucket" \
+access=$MINIKV_ROOT_ACCESS_KEY secret=$MINIKV_ROOT_SECRET_KEY bucket=bench prefix='' rounds="1 2 3 4"
+load() { "$target/release/s3load" --endpoint "http://$s3" --access "$access" --secret "$secret" --bucket "$bucket" \
   --concurrency 1 --seed 7 --size 4KiB "$@"; }
 
 keys() { # CURL-ARGUMENT...: one request for each of 300 keys, on one connection
-  curl -sSf --fail-early -u "$access:$secret" "$@" "http://127.0.0.1:19021/kv/v1/$bucket/keys-$round/[100-399]"
+  curl -sSf --fail-early -u "$access:$secret" "$@" "http://$http/kv/v1/$bucket/keys-$round/[100-399]"
 }
 s3() { load --count "$times" "$@" --prefix "${prefix:-$round/}"; }
 
 core=$(awk '/^Cpus_allowed_list/ { print $2 + 0 }' /proc/self/status)
+wrapper=(taskset -c "$core" valgrind --tool=callgrind --instr-atstart=no --callgrind-out-file="$dir/out")
 start() { # BINARY
   rm -rf "${dir:?}"/*
-  dumps=0
-  MINIKV_STORE_SEGMENT_MIB=8 taskset -c "$core" valgrind --tool=callgrind --instr-atstart=no --callgrind-out-file="$dir/out" "$1" server --data-dir "$dir/store" \
-    --s3-addr 127.0.0.1:19020 --http-addr 127.0.0.1:19021 --rpc-addr 127.0.0.1:19022 >"$dir/log" 2>&1 &
-  server=$!
-  for _ in $(seq 400); do curl -sf http://127.0.0.1:19021/readyz >/dev/null && break; sleep 0.3; done
+  bin=$1 dumps=0
+  MINIKV_STORE_SEGMENT_MIB=8 start_server
 }
-stop() { kill $server; wait $server || true; }
 
 one() { # NAME COUNT COMMAND...: the minimum of four runs, since background work (timers, which fire more often per run on a slow machine) only adds
   local name=$1 times=$2 least=
@@ -98,7 +93,7 @@ count() { # BINARY: prints one line per operation, with its instruction count
   one PUT 300 s3 --op put
   one KEY-PUT 300 keys -X PUT -d value
   one KEY-GET 300 keys
-  stop
+  stop_server
 }
 
 if [ "$1" = --users ]; then
@@ -150,7 +145,7 @@ JSON
       echo "$(cat "$work/one.txt") $(deciding $operation)" >>"$work/$who.txt"
     done
   done
-  stop
+  stop_server
   paste -d' ' "$work"/{root,readwrite,ten,groups}.txt | awk '
     BEGIN { printf "%-5s %9s   %s\n", "", "request", "spent on authorization and quotas: root, readwrite, ten statements, ten groups" }
     { printf "%-5s %9d   %6d %4.1f %%  %6d %4.1f %%  %6d %4.1f %%  %6d %4.1f %%\n", $1, $2, $3, $3 / $2 * 100, $6, $6 / $2 * 100, $9, $9 / $2 * 100, $12, $12 / $2 * 100

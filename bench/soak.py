@@ -1,7 +1,8 @@
-"""Checks that memory, descriptors, CPU per operation and restart time do not grow with the bytes stored. Run it as bench/soak.sh.
+"""Checks that memory, descriptors, CPU per operation and restart time do not grow with the bytes stored.
 
 The load is paced so that the target number of segments is reached at the end. All nodes are then killed under load and restarted, and
 every object is read. A cluster reports the figures of its worst node, except for CPU and segments, which are totals.
+The default run needs about 18 GiB of disk. The exit status is 1 if a limit is exceeded.
 """
 
 import argparse
@@ -15,24 +16,29 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-# Not set by soak.sh, because other benchmarks import this module.
-sys.path.append(str(Path(__file__).resolve().parents[1] / "compat-tests"))
-
-from harness import poll, responds
-from kv import ACCESS, SECRET, TICKS
-from soak_load import (
+from harness import responds
+from shared import launcher
+from shared.launcher import (
+    ACCESS,
+    RELEASE,
+    SECRET,
+    BenchError,
+    cpu_seconds,
+    memory_mib,
+    scratch,
+    until,
+)
+from shared.soak_load import (
     BUCKET,
     MIB,
     NET_BYTES_PER_OPERATION,
     Client,
     Connection,
-    SoakError,
 )
 
 MAX_RSS_GROWTH_MIB = 32
@@ -47,49 +53,35 @@ REPLICAS = 3
 SEGMENT_FILL = 0.8
 
 
-def until(what: str, holds: Callable[[], bool], interval: float = 0.01) -> None:
-    """Raises SoakError, on which callers print the server logs."""
-    if not poll(holds, 180, interval):
-        raise SoakError(f"timed out waiting until {what}")
-
-
 class Node:
     def __init__(self, binary: str, data: Path, port: int, env: dict[str, str]) -> None:
         self.binary, self.data, self.port, self.env = binary, data, port, env
         self.process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        addresses = [f"--{name}-addr=127.0.0.1:{self.port + offset}" for offset, name in enumerate(("s3", "http", "rpc"))]
-        with self.data.with_suffix(".log").open("ab") as log:
-            self.process = subprocess.Popen([self.binary, "server", "--quiet", f"--data-dir={self.data}", *addresses], env=self.env, stdout=log, stderr=log)
+        line = [*launcher.server_line(self.binary, self.port, self.port + 1), f"--rpc-addr=127.0.0.1:{self.port + 2}", f"--data-dir={self.data}"]
+        self.process = launcher.spawn(line, self.data.with_suffix(".log"), self.env)
 
     def kill(self) -> None:
         if self.process:
             self.process.kill()
             self.process.wait()
 
-    def proc(self) -> Path:
+    def pid(self) -> int:
         if not self.process or self.process.poll() is not None:
-            raise SoakError(f"{self.data.name} has exited")
-        return Path(f"/proc/{self.process.pid}")
+            raise BenchError(f"{self.data.name} has exited")
+        return self.process.pid
 
     def is_ready(self) -> bool:
         return responds(f"http://127.0.0.1:{self.port + 1}/readyz")
 
     def wait_until_ready(self) -> None:
-        until(f"{self.data.name} is ready", lambda: self.proc().exists() and self.is_ready())
-
-    def cpu_seconds(self) -> float:
-        fields = (self.proc() / "stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS
-
-    def rss_mib(self) -> float:
-        return int((self.proc() / "statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE") / MIB
+        until(f"{self.data.name} is ready", lambda: self.pid() > 0 and self.is_ready())
 
     def descriptors(self) -> int:
         """Excludes connections."""
         count = 0
-        for descriptor in (self.proc() / "fd").iterdir():
+        for descriptor in Path(f"/proc/{self.pid()}/fd").iterdir():
             with suppress(FileNotFoundError):
                 count += not os.readlink(descriptor).startswith("socket:")
         return count
@@ -110,19 +102,10 @@ def form_cluster(nodes: list[Node]) -> None:
         groups = [group for node in nodes for group in json.loads(command(node, "cluster", "status", "--json"))["groups"]]
         return {group["id"] for group in groups if group["settled"] and len(group["placed"]) >= min(len(nodes), REPLICAS)} == {group["id"] for group in groups}
 
-    arguments = ["dev-cluster", str(len(nodes)), f"--dir={first.data.parent}", f"--base-port={first.port}"]
-    with (first.data.parent / "dev-cluster.log").open("wb") as log:
-        cluster = subprocess.Popen([first.binary, *arguments], env=first.env, stdout=log, stderr=log)
-    try:
-        until("all nodes have joined", lambda: cluster.poll() is not None or all(node.is_ready() for node in nodes), 0.5)
-        if cluster.poll() is not None:
-            raise SoakError("dev-cluster has exited")
+    with launcher.dev_cluster(first.binary, first.data.parent, count=len(nodes), port=first.port, settings=first.env):
         until("the groups are placed", is_settled, 0.5)
         command(first, "rebalance", "--yes")
         until("the groups are balanced", is_settled, 0.5)
-    finally:
-        cluster.send_signal(signal.SIGINT)
-        cluster.wait()
 
 
 @dataclass
@@ -146,8 +129,8 @@ def apply_load(nodes: list[Node], clients: list[Client], options: argparse.Names
         return Sample(
             time.monotonic() - began,
             sum(client.operations for client in clients),
-            sum(node.cpu_seconds() for node in nodes),
-            [node.rss_mib() for node in nodes],
+            sum(cpu_seconds(node.pid()) for node in nodes),
+            [memory_mib(node.pid()) for node in nodes],
             max(node.descriptors() for node in nodes),
             sum(node.segments() for node in nodes),
         )
@@ -251,7 +234,7 @@ def soak(count: int, home: Path, options: argparse.Namespace) -> bool:
             objects = sum(pool.map(Client.verify, clients))
         retries = sum(client.connection.retries for client in clients)
         print(f"ok    {objects} objects verified after the kill; {samples[-1].operations} operations, {retries} retries after a 503")
-    except (SoakError, subprocess.CalledProcessError) as error:
+    except (BenchError, subprocess.CalledProcessError) as error:
         print(f"FAIL  {error}")
         for log in sorted(home.glob("*.log")):
             print(f"--- {log.name}", *log.read_text(errors="replace").splitlines()[-10:], sep="\n")
@@ -273,8 +256,8 @@ def counts(text: str) -> list[int]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="bench/soak.sh", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    parser.add_argument("--binary", required=True, help="the minikv binary")
+    parser = argparse.ArgumentParser(prog="bench/run.sh soak", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser.add_argument("--binary", default=str(RELEASE / "minikv"), help="the minikv binary")
     parser.add_argument("--nodes", type=counts, default="1,5", help="one run for each of these cluster sizes")
     parser.add_argument("--seconds", type=positive, default=1800, help="duration of the load; up to twice that if there are too few segments")
     parser.add_argument("--segments", type=positive, default=10_000, help="target number of segments across all nodes")
@@ -291,8 +274,8 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     passed = True
     for count in options.nodes:
-        with tempfile.TemporaryDirectory(prefix="minikv-soak.", dir=parent) as home:
-            passed &= soak(count, Path(home), options)
+        with scratch() as home:
+            passed &= soak(count, home, options)
     return 0 if passed else 1
 
 

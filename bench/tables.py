@@ -10,22 +10,27 @@ import re
 import shutil
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from cluster import ACCESS, SECRET, Store, responds, spawn, start_garage
-from compare import RELEASE, free_port
-from soak import until
+from cluster import ACCESS, ENVIRONMENT, SECRET, Store, local_store, spawn, start_garage
+from harness import responds
+from shared import launcher
+from shared.launcher import (
+    RELEASE,
+    free_port,
+    scratch,
+    until,
+)
 
 MINIKV = str(RELEASE / "minikv")
 PEERS = {name: path for name in ("minio", "garage", "versitygw", "etcd") if (path := shutil.which(name))}
 
 
-def run(script: str, *arguments: str) -> None:
-    subprocess.run([Path(__file__).with_name(script), *arguments], check=True)
+def run(benchmark: str, *arguments: str) -> None:
+    subprocess.run([Path(__file__).with_name("run.sh"), benchmark, *arguments], check=True)
 
 
 def peer_options(*names: str) -> list[str]:
@@ -36,14 +41,13 @@ def start_peer(name: str, stack: ExitStack, home: Path) -> Store:
     """Starts one node with one directory."""
     if name == "garage":
         return start_garage(PEERS[name], stack, home, ["127.0.0.1"])
+    if name == "minio":
+        return local_store(stack.enter_context(launcher.minio(PEERS[name], home, settings=ENVIRONMENT)))
     address, data = f"127.0.0.1:{free_port()}", home / "data"
     data.mkdir()
-    if name == "minio":
-        health, options = "/minio/health/cluster", ["server", f"--address={address}", f"--console-address=127.0.0.1:{free_port()}"]
-    else:
-        health, options = "/health", [f"--port={address}", f"--access={ACCESS}", f"--secret={SECRET}", "--health=/health", "--quiet", "posix"]
+    options = [f"--port={address}", f"--access={ACCESS}", f"--secret={SECRET}", "--health=/health", "--quiet", "posix"]
     pid = spawn(stack, [PEERS[name], *options, str(data)], home / "log")
-    until(f"{name} is ready", partial(responds, f"http://{address}{health}"))
+    until(f"{name} is ready", partial(responds, f"http://{address}/health"))
     return Store([f"http://{address}"], [pid])
 
 
@@ -51,26 +55,26 @@ def operations() -> None:
     servers = [f"minikv={MINIKV}"]
     with ExitStack() as stack:
         for name in (name for name in PEERS if name != "etcd"):
-            home = stack.enter_context(tempfile.TemporaryDirectory(prefix=f"minikv-{name}.", dir=os.environ.get("MINIKV_BENCH_DIR")))
-            store = start_peer(name, stack, Path(home))
+            home = stack.enter_context(scratch())
+            store = start_peer(name, stack, home)
             servers.append(f"{name}={store.urls[0]},{store.pids[0]},{ACCESS},{SECRET}")
-        run("compare.sh", *servers, "--rounds=1")
+        run("compare", *servers, "--rounds=1")
 
 
 SECTIONS: dict[str, Callable[[], None]] = {
     "operations": operations,
-    "large-objects": partial(run, "drives.sh", *peer_options("minio"), "--gib=4", "writes"),
-    "small-objects": partial(run, "drives.sh", *peer_options("minio"), "--gib=1", "cpu"),
-    "cluster": partial(run, "cluster.sh", *peer_options("minio", "garage"), "--settle=15", "3"),
-    "keys": partial(run, "keys.py", f"minikv={MINIKV}", *(option.removeprefix("--") for option in peer_options("etcd")), "--settle=15"),
-    "listings": partial(run, "listings.sh", MINIKV, *peer_options("minio"), "--keys=10000000"),
-    "compression": partial(run, "compression.sh", "2"),
-    "backups": partial(run, "backup.sh", "1"),
+    "large-objects": partial(run, "drives", *peer_options("minio"), "--gib=4", "writes"),
+    "small-objects": partial(run, "drives", *peer_options("minio"), "--gib=1", "cpu"),
+    "cluster": partial(run, "cluster", *peer_options("minio", "garage"), "--settle=15", "3"),
+    "keys": partial(run, "keys", f"minikv={MINIKV}", *(option.removeprefix("--") for option in peer_options("etcd")), "--settle=15"),
+    "listings": partial(run, "listings", MINIKV, *peer_options("minio"), "--keys=10000000"),
+    "compression": partial(run, "compression", "2"),
+    "backups": partial(run, "backup", "1"),
 }
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser("bench/tables.sh", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser("bench/run.sh tables", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", action="append", choices=SECTIONS, help="print only this table; may be repeated")
     names = parser.parse_args().only or SECTIONS
     models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text()) or [os.uname().machine]

@@ -35,6 +35,6 @@ fn main() {
     let mut measure = Command::new("bash");
     run(measure
         .current_dir(&project)
-        .arg("bench/run.sh")
+        .arg("bench/requests.sh")
         .arg(seconds.as_deref().unwrap_or(SECONDS)));
 }

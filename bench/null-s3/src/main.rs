@@ -1,5 +1,5 @@
 //! An idealized server: minikv's protocol stack (hyper, s3s, SigV4) over a store that discards
-//! writes and synthesizes reads. Any cost above this baseline is minikv's own; `bench/run.sh`
+//! writes and synthesizes reads. Any cost above this baseline is minikv's own; `bench/requests.sh`
 //! measures both in the same run.
 //!
 //! `null-s3 HOST:PORT ACCESS SECRET [--md5]`; with `--md5` it computes the ETag, as any real server

@@ -1,5 +1,5 @@
 //! Sends prepared unary gRPC calls in a closed loop, and prints their number and the seconds taken.
-//! `bench/keys.py` prepares the calls, so this program knows no service.
+//! `bench/run.sh keys` prepares the calls, so this program knows no service.
 
 use std::error::Error;
 use std::sync::Arc;

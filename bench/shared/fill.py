@@ -1,6 +1,6 @@
-"""Fills the bucket `bench` through `_batch` with the keys that bench/growth.sh reads. Prints a result line like s3load's.
+"""Fills the bucket `bench` through `_batch` with the keys that growth.sh reads. Prints a result line like s3load's.
 
-  bench/fill.py HOST:PORT FIRST END FOLDERS
+  bench/shared/fill.py HOST:PORT FIRST END FOLDERS
 
 The root credentials come from MINIKV_ROOT_ACCESS_KEY and MINIKV_ROOT_SECRET_KEY.
 """

@@ -1,4 +1,4 @@
-"""The clients of bench/soak.sh: a paced, constant mix of S3 calls, and a record of what the store must hold.
+"""The clients of `soak.py`: a paced, constant mix of S3 calls, and a record of what the store must hold.
 
 Each client owns its keys, so it knows the content of every object that it reads. Only the write in flight at a kill may have either outcome.
 """
@@ -11,7 +11,8 @@ import time
 from dataclasses import dataclass
 from urllib.parse import quote
 
-from kv import signed
+from shared.launcher import BenchError
+from shared.signing import signed
 
 KIB, MIB = 1 << 10, 1 << 20
 BUCKET = "/soak"
@@ -26,11 +27,7 @@ ATTEMPTS = 6
 POOL = random.Random(0).randbytes(MULTIPART + MIB)
 
 
-class SoakError(Exception):
-    """The run cannot continue, or the store returned something wrong."""
-
-
-class CallError(SoakError):
+class CallError(BenchError):
     """A request got no response, or an error."""
 
 
@@ -140,13 +137,13 @@ class Client:
             parts += f"<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>"
         result = self.connection.call("POST", path, upload, f"<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>".encode())[1]
         if b"<Error>" in result:
-            raise SoakError(f"completing {path}: {result[:300]!r}")
+            raise BenchError(f"completing {path}: {result[:300]!r}")
 
     def check(self, key: str, allowed: list[Version | None]) -> None:
         status, body, _ = self.connection.call("GET", f"{BUCKET}/{key}", expected=(200, 404))
         found = body if status == 200 else None
         if found not in [version.content() if version else None for version in allowed]:
-            raise SoakError(f"{key} is missing" if found is None else f"{key} has the wrong content ({len(found)} bytes)")
+            raise BenchError(f"{key} is missing" if found is None else f"{key} has the wrong content ({len(found)} bytes)")
 
     def listed(self) -> set[str]:
         keys: list[str] = []
@@ -166,7 +163,7 @@ class Client:
             self.check(key, [certain.pop(key, None), new])
             listed.discard(key)
         if wrong := listed ^ certain.keys():
-            raise SoakError(f"{len(wrong)} keys are missing or reappeared after deletion, such as {min(wrong)}")
+            raise BenchError(f"{len(wrong)} keys are missing or reappeared after deletion, such as {min(wrong)}")
         for key, version in certain.items():
             self.check(key, [version])
         return len(certain)

@@ -1,0 +1,1 @@
+"""The launcher and the workloads of the benchmarks."""
