@@ -21,7 +21,7 @@ work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
 mkdir "$work/src"
 cd "$root"
-cp -r --parents ./*.md docs docker proto/minikv packaging/helm/minikv/values.yaml "$work/src"
+cp -rL --parents ./*.md docs docker proto/minikv packaging/helm/minikv/values.yaml "$work/src"
 grep -oP '\]\(\.\./\K[^)]+\.rs' docs/reliability.md | sort -u | xargs cp --parents -t "$work/src"
 cp docs/book.toml "$work"
 sed 's|](|](docs/|; s|](docs/\.\./|](|' docs/SUMMARY.md >"$work/src/SUMMARY.md"

@@ -5,8 +5,11 @@ use clap::{Arg, Command};
 
 const HEAD: &str = "\
 Running `minikv` without a command starts a server. `minikv COMMAND --help` describes a command, and `--json` prints results and
-errors as JSON. `ls` and `list` are interchangeable, and so are `rm` and `delete`.
+errors as JSON. `ls` and `list` are interchangeable, and so are `rm` and `delete`. Commands that accept `--tenant` default to your own tenant, unless they say otherwise.
 ";
+
+/// The usual description of `--tenant`, which [`HEAD`] gives once.
+const TENANT: &str = "Tenant to operate on; defaults to your own";
 
 const TOPICS: [(&str, &[&str]); 18] = [
     ("Server", &["server", "config example", "config show"]),
@@ -40,6 +43,7 @@ const TOPICS: [(&str, &[&str]); 18] = [
             "site delete",
             "replication status",
             "replication resync",
+            "replication dismiss",
         ],
     ),
     (
@@ -202,23 +206,24 @@ pub fn page() -> String {
         exit_codes(&root)
     );
     let mut shared = Vec::new();
-    let mut clients = Vec::new();
+    let mut local = Vec::new();
     for (title, names) in TOPICS {
         page.push_str(&format!("\n## {title}\n"));
         for name in names {
             let (_, command) = all.iter().find(|(known, _)| known == name).unwrap();
             page.push_str(&section(name, command));
             let of_server = options(command, true);
-            if !of_server.is_empty() {
-                clients.push(format!("`{name}`"));
+            if of_server.is_empty() {
+                local.push(format!("`{name}`"));
+            } else {
                 shared = of_server;
             }
         }
     }
     page.push_str(&format!(
-        "\n## Connection options\n\n{WHICH_SERVER}\n\n{}\nThese options apply to: {}.\n",
+        "\n## Connection options\n\n{WHICH_SERVER}\n\n{}\nThese options apply to all commands except {}.\n",
         table("Option", &shared),
-        clients.join(", ")
+        local.join(", ")
     ));
     page
 }
@@ -261,7 +266,10 @@ fn section(name: &str, command: &Command) -> String {
             text.push_str(&format!("\n{}", table("Option", &own)));
         }
     } else {
-        let own = options(command, false);
+        let mut own = options(command, false);
+        if let Some(row) = own.iter().position(|(_, meaning)| meaning == TENANT) {
+            text.push_str(&format!("Accepts `{}`.\n", own.remove(row).0));
+        }
         if !own.is_empty() {
             text.push_str(&format!("\n{}", table("Option", &own)));
         }
