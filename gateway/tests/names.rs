@@ -235,6 +235,7 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("POST", "/admin/v1/sites/away/test"),
         ("GET", "/admin/v1/replication"),
         ("POST", "/admin/v1/replication/demo/resync"),
+        ("POST", "/admin/v1/replication/demo/dismiss"),
         ("GET", "/admin/v1/usage"),
         ("GET", "/admin/v1/usage/history"),
         ("PUT", "/admin/v1/quotas/buckets/demo?bytes=1000000"),

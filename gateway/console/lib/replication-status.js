@@ -21,6 +21,7 @@ import { LoadStatus, Properties, Tag, useLoad, useRepeat } from "./ui.js";
 
 /** The server stops counting pending changes here. */
 const COUNT_LIMIT = 10_000;
+const SHOWN_FAILURES = 20;
 
 /** @param {Destination} line */
 function describe({ bucket, site, destination, waiting, waiting_since: since, error, failed, failures, resync }) {
@@ -32,7 +33,7 @@ function describe({ bucket, site, destination, waiting, waiting_since: since, er
     ["Status", html`<${Tag} text=${text} kind=${kind} />`],
     ["Lag", waiting > 0 ? `${since ? `${elapsed(since)}, ` : ""}${waiting >= COUNT_LIMIT ? "at least " : ""}${counted(waiting, "change")} pending` : "None"],
     ["Error", problem],
-    ["Rejected", failed > 0 && html`${counted(failed, "version")}${failures.map(({ key, error }, at) => html`<p key=${at} class="soft">${visible(`${key}: ${error}`)}</p>`)}`],
+    ["Rejected", failed > 0 && html`${counted(failed, "version")}${failures.slice(-SHOWN_FAILURES).map(({ key, error }, at) => html`<p key=${at} class="soft">${visible(`${key}: ${error}`)}</p>`)}`],
     ["Last resync", resync && `${resync.ended_ms ? exactTime(resync.ended_ms) : "In progress"}: ${counted(resync.keys, "key")} checked, ${counted(resync.sent, "version")} sent`],
   ];
 }
@@ -41,10 +42,12 @@ function describe({ bucket, site, destination, waiting, waiting_since: since, er
 export function ReplicationStatus({ bucket }) {
   const loaded = useLoad(async () => /** @type {Destination[]} */ ((await ask("GET", "/admin/v1/replication")).replication), []);
   const [resyncs, setResyncs] = useState("");
+  const [dismisses, setDismisses] = useState("");
   useRepeat(loaded.reload, 2000);
   const lines = loaded.data?.filter((line) => !bucket || line.bucket === bucket) ?? [];
   if (lines.length === 0 && !loaded.error) return null;
   const resync = () => ask("POST", path`/admin/v1/replication/${resyncs}/resync`).then(loaded.reload);
+  const dismiss = () => ask("POST", path`/admin/v1/replication/${dismisses}/dismiss`).then(loaded.reload);
   return html`<section class="card" aria-label="Replication status">
     <h2>Replication status</h2>
     <${LoadStatus} of=${loaded} />
@@ -54,12 +57,17 @@ export function ReplicationStatus({ bucket }) {
           html`<li key=${`${line.bucket} ${line.site} ${line.destination}`}>
             <${Properties} items=${describe(line)} />
             <button class="button" aria-label=${`Resync ${line.bucket}`} onClick=${() => setResyncs(line.bucket)}>Resync</button>
+            ${line.failed > 0 && html`<button class="button" aria-label=${`Dismiss failures of ${line.bucket}`} onClick=${() => setDismisses(line.bucket)}>Dismiss</button>`}
           </li>`,
       )}
     </ul>
     ${resyncs &&
     html`<${Confirm} title=${`Resync "${resyncs}"?`} action="Resync" safe close=${() => setResyncs("")} work=${resync}>
       <p>This sends every version that the bucket's destinations are missing, including objects that are older than the rules.</p>
+    <//>`}
+    ${dismisses &&
+    html`<${Confirm} title=${`Dismiss the failures of "${dismisses}"?`} action="Dismiss" close=${() => setDismisses("")} work=${dismiss}>
+      <p>The rejected versions are no longer reported, although the bucket's destinations still lack them.</p>
     <//>`}
   </section>`;
 }

@@ -169,6 +169,7 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("POST", "/admin/v1/sites/away/test", ""),
     ("GET", "/admin/v1/replication", ""),
     ("POST", "/admin/v1/replication/demo/resync", ""),
+    ("POST", "/admin/v1/replication/demo/dismiss", ""),
     ("POST", "/admin/v1/tenants", r#"{"name":"acme"}"#),
     ("POST", "/admin/v1/tenants", r#"{"name":"acme"}"#),
     ("POST", "/admin/v1/tenants", r#"{"nam":"acme"}"#),
@@ -329,7 +330,14 @@ fn every_response_matches_the_document() {
             let asked = (route.clone(), method.clone());
             assert!(seen.contains(&asked), "add {method} {route} to this test");
             // They need a second node, a webhook, another store, protobuf, or a sign-in.
-            let others = ["/recover", "/test", "/resync", "/read", "/sessions/{key}"];
+            let others = [
+                "/recover",
+                "/test",
+                "/resync",
+                "/dismiss",
+                "/read",
+                "/sessions/{key}",
+            ];
             let cannot = others.iter().any(|end| route.ends_with(end));
             assert!(
                 cannot || done.contains(&asked),

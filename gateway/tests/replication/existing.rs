@@ -6,7 +6,7 @@ use super::side::until;
 use super::{MARKERS, Pair, document, everything, rule};
 
 /// Waits for a resync that started after `since` to finish, and returns it.
-fn walked(pair: &Pair, since: &Value) -> Value {
+pub fn walked(pair: &Pair, since: &Value) -> Value {
     until("existing objects were scanned", || {
         let walk = pair.status()["resync"].take();
         let is_new = walk["begun_ms"].as_u64() > since.as_u64();

@@ -6,6 +6,7 @@ use crate::process;
 use crate::process::signed;
 
 mod existing;
+mod failures;
 mod manual;
 mod rules;
 mod side;

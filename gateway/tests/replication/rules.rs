@@ -180,6 +180,7 @@ fn user_with_full_bucket_access_cannot_define_a_site() {
         ("POST", "/admin/v1/sites/own/test", ""),
         ("GET", "/admin/v1/replication", ""),
         ("POST", "/admin/v1/replication/photos/resync", ""),
+        ("POST", "/admin/v1/replication/photos/dismiss", ""),
     ] {
         let (status, said) = alice.ask(side.server(), method, path, body);
         assert_eq!(status, 403, "{method} {path}: {said}");

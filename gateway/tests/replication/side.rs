@@ -165,7 +165,7 @@ impl Side {
         assert_eq!(status, 204, "{path}: {said}");
     }
 
-    /// Uploads a multipart object.
+    /// Uploads a multipart object, with gaps between the part numbers.
     pub fn upload(&self, path: &str, parts: &[&[u8]]) {
         let (_, begun) = self.s3("POST", &format!("{path}?uploads"), "");
         let id = Element::parse(&begun)
@@ -173,7 +173,7 @@ impl Side {
             .text_of("UploadId")
             .to_owned();
         let mut list = String::new();
-        for (number, part) in (1..).zip(parts) {
+        for (number, part) in (2..).step_by(3).zip(parts) {
             let place = format!("{path}?partNumber={number}&uploadId={id}");
             let (status, answer) = self.send("PUT", &place, &[], part);
             assert_eq!(status, 200, "{answer}");

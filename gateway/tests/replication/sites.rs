@@ -5,7 +5,7 @@ use super::side::{Side, until};
 use super::{Pair, everything};
 
 /// The site `away` is reached through the relay.
-fn through(there: Side, relay: &Relay) -> Pair {
+pub fn through(there: Side, relay: &Relay) -> Pair {
     let here = Side::start();
     here.define("away", &relay.url(), &there, &[]);
     here.put("/photos?replication", &everything("away"));
@@ -46,6 +46,11 @@ fn each_version_arrives_once_although_every_call_fails_first() {
             .ok_or(status.to_string())
     });
     assert_eq!(pair.equal().len(), 4);
+    // The part was renumbered, as AWS requires.
+    assert_eq!(
+        pair.there.s3("GET", "/photos/parts?partNumber=1", "").1,
+        "only part"
+    );
 }
 
 /// The relay rejects what MinIO rejects.

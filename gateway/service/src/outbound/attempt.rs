@@ -15,6 +15,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use minikv_cluster::kv::KeyChange;
 
+/// The number of concurrent requests. It drops to one after a pass that delivered nothing.
+pub const WORKERS: usize = 16;
+
 /// Changes of one key, oldest first.
 pub type Queue = VecDeque<KeyChange>;
 
@@ -73,6 +76,11 @@ impl DeliveryAttempt {
     pub fn fail(&mut self, queue: Queue, error: String) {
         self.failed.push_back(queue);
         self.error = Some(error);
+    }
+
+    /// Lets the pass continue after one more failure.
+    pub fn excuse_failure(&mut self) {
+        self.most_failures += 1;
     }
 
     /// The remaining queues, for the next pass.

@@ -7,7 +7,7 @@
 //! Always true:
 //! * the server connects only to targets that root has defined or that the settings specify
 //!   (`trace`). User requests never supply an address;
-//! * each change is delivered at least once and in order per key, or a gap is reported (metrics,
+//! * each change is delivered at least once and in order per key, or its loss is reported (metrics,
 //!   log, `minikv target ls`);
 //! * without targets, the only work is reading two empty tables.
 //!
@@ -25,6 +25,9 @@ pub mod copy;
 pub(crate) mod definition;
 pub mod delivery_queue;
 pub(crate) mod dispatcher;
+pub mod dropped;
+pub(crate) mod lookahead;
+pub mod multipart;
 mod notifier;
 pub mod progress;
 pub mod proxy;
@@ -55,6 +58,7 @@ use bytes::Bytes;
 use client::SendError;
 use definition::Definition;
 use delivery_queue::DeliveryCounts;
+use dropped::DropRecorder;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{Kv, KvError, SharedTable};
 use parking_lot::Mutex;
@@ -83,6 +87,7 @@ struct Inner {
     ring: SharedRing,
     /// By target.
     counts: Mutex<BTreeMap<String, Arc<DeliveryCounts>>>,
+    drops: Mutex<BTreeMap<String, Arc<DropRecorder>>>,
     brokers: OnceLock<ConnectBroker>,
     wake: Notify,
     is_stopping: AtomicBool,
@@ -136,6 +141,7 @@ impl Outbound {
                 kv,
                 ring,
                 counts: Mutex::default(),
+                drops: Mutex::default(),
                 brokers: OnceLock::new(),
                 wake: Notify::new(),
                 is_stopping: AtomicBool::new(false),
@@ -157,6 +163,11 @@ impl Outbound {
     fn counts(&self, target: &str) -> Arc<DeliveryCounts> {
         let mut counts = self.inner.counts.lock();
         counts.entry(target.to_owned()).or_default().clone()
+    }
+
+    fn drops(&self, target: &str) -> Arc<DropRecorder> {
+        let mut drops = self.inner.drops.lock();
+        drops.entry(target.to_owned()).or_default().clone()
     }
 
     pub fn delivered(&self) -> Vec<Delivered> {

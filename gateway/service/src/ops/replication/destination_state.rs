@@ -7,11 +7,12 @@
 //! Always true: our versions arrive in order, so every version older than our newest one is present
 //! or was abandoned.
 
-use http::Method;
+use http::{Method, StatusCode};
 use minikv_cluster::kv::Revision;
 use minikv_model::object::{metadata, replica};
 
 use super::link::ReplicationLink;
+use super::resync::LocalVersion;
 use crate::outbound::store::{StoreError, StoreRequest, StoreResponse};
 use crate::outbound::xml::{Element, url_decoded};
 
@@ -26,6 +27,19 @@ pub struct DestinationState {
     pub newest: Option<Revision>,
     /// The number of delete markers that are newer than `newest`.
     pub markers: usize,
+}
+
+impl DestinationState {
+    /// Whether the destination has a delete marker, given the key's versions at the source. `None`
+    /// if it has a newer version, below which markers are not counted.
+    pub fn has_marker(&self, marker: Revision, here: &[LocalVersion]) -> Option<bool> {
+        let due = here
+            .iter()
+            .filter(|version| version.is_marker && version.revision <= marker)
+            .filter(|version| Some(version.revision) > self.newest);
+        // The marker may have been permanently deleted in the meantime.
+        (self.newest <= Some(marker)).then(|| due.count() <= self.markers)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -113,12 +127,31 @@ impl ReplicationLink {
     }
 
     async fn head(&self, key: &str, version: Option<&str>) -> Result<StoreResponse, StoreError> {
-        let ask = StoreRequest::key(Method::HEAD, &self.to.bucket, key);
-        self.ask(match version {
-            Some(version) => ask.query("versionId", version),
-            None => ask,
-        })
-        .await
+        let ask = |method| {
+            let ask = StoreRequest::key(method, &self.to.bucket, key);
+            match version {
+                Some(version) => ask.query("versionId", version),
+                None => ask,
+            }
+        };
+        match self.ask(ask(Method::HEAD)).await {
+            // The response to HEAD lacks the code, which says whether the site or the key is at fault.
+            Err(error)
+                if matches!(
+                    error.status(),
+                    Some(StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN)
+                ) =>
+            {
+                let named = self
+                    .ask(ask(Method::GET).header("range", "bytes=0-0"))
+                    .await
+                    .err();
+                Err(named
+                    .filter(|named| named.status() == error.status())
+                    .unwrap_or(error))
+            }
+            done => done,
+        }
     }
 
     /// Reads the mark from a HEAD response. Returns `None` if the version did not come from this

@@ -1,4 +1,4 @@
-//! Why a version was not replicated, and how many times to try.
+//! Why a version was not replicated, and whether the site or the object is at fault.
 
 use http::StatusCode;
 use minikv_model::object::encryption::EncryptionError;
@@ -6,6 +6,7 @@ use minikv_model::object::encryption::EncryptionError;
 use crate::ops::OpError;
 use crate::outbound::client::SendError;
 use crate::outbound::copy::InvalidHeader;
+use crate::outbound::multipart::MissingUploadId;
 use crate::outbound::retry::Transient;
 use crate::outbound::store::StoreError;
 
@@ -17,16 +18,31 @@ pub enum ReplicateError {
     Here(#[from] OpError),
     #[error(transparent)]
     Header(#[from] InvalidHeader),
+    #[error(transparent)]
+    Upload(#[from] MissingUploadId),
 }
 
-/// The number of attempts before an object that the destination rejects is abandoned.
-const FEW_TRIES: u32 = 4;
+/// What an error says about its cause.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Blame {
+    /// The site, or this store, must recover. The change is never abandoned.
+    Site,
+    /// Either. It counts as the site's for at least this many attempts.
+    Unknown { tries: u32 },
+    /// The change is abandoned after this many attempts.
+    Object { tries: u32 },
+}
+
+/// The number of attempts that rule out a brief fault.
+pub const FEW_TRIES: u32 = 4;
 /// The number of attempts if the cause might be a misconfiguration that will be fixed soon. With
 /// the delivery queue's backoff, these attempts take several minutes.
 const MANY_TRIES: u32 = 12;
 
 /// Error codes that concern the whole site, the access key or the bucket, rather than one object.
-const OF_SITE: [&str; 12] = [
+const OF_SITE: &[&str] = &[
+    "AccountProblem",
+    "AllAccessDisabled",
     "AuthorizationHeaderMalformed",
     "ExpiredToken",
     "InvalidAccessKeyId",
@@ -34,40 +50,60 @@ const OF_SITE: [&str; 12] = [
     "NoSuchBucket",
     "OperationAborted",
     "PermanentRedirect",
-    "QuotaExceeded",
     "RequestTimeTooSkewed",
     "RequestTimeout",
     "SignatureDoesNotMatch",
     "SlowDown",
 ];
 
+/// Each store has its own codes for a lack of space, such as `XMinioAdminBucketQuotaExceeded`.
+const NO_SPACE: [&str; 4] = ["Quota", "Full", "Capacity", "Insufficient"];
+
+/// Error codes that another attempt with the same object would get again.
+const OF_OBJECT: &[&str] = &[
+    "EntityTooLarge",
+    "EntityTooSmall",
+    "InvalidObjectName",
+    "InvalidRedirectLocation",
+    "InvalidTag",
+    "InvalidURI",
+    "KeyTooLongError",
+    "MetadataTooLarge",
+    "RequestHeaderSectionTooLarge",
+    "XMinioInvalidObjectName",
+    "XMinioInvalidResourceName",
+    "XMinioObjectExistsAsDirectory",
+];
+
 impl ReplicateError {
-    /// The maximum number of attempts. `None` means retry until it succeeds, because every other
-    /// object would fail too.
-    pub fn most_tries(&self) -> Option<u32> {
+    pub fn blame(&self) -> Blame {
         match self {
-            ReplicateError::Store(StoreError::Unreached(_)) => None,
+            // MinIO reports a disk that fills during an upload as `InternalError`.
+            ReplicateError::Store(StoreError::Refused { message, .. })
+                if message.contains("no space left on device") =>
+            {
+                Blame::Site
+            }
             ReplicateError::Store(StoreError::Refused { status, code, .. }) => {
                 of_refusal(*status, code)
             }
-            ReplicateError::Header(_) => Some(1),
-            ReplicateError::Here(error) => match error {
-                OpError::Denied | OpError::Damaged { .. } | OpError::Encryption(_) => {
-                    Some(FEW_TRIES)
-                }
-                _ => None,
-            },
+            ReplicateError::Header(_) => Blame::Object { tries: 1 },
+            ReplicateError::Here(OpError::Damaged { .. }) => Blame::Object { tries: FEW_TRIES },
+            ReplicateError::Here(OpError::Denied | OpError::Encryption(_))
+            | ReplicateError::Upload(_) => Blame::Unknown { tries: FEW_TRIES },
+            ReplicateError::Store(StoreError::Unreached(_)) | ReplicateError::Here(_) => {
+                Blame::Site
+            }
         }
     }
 
     pub fn transient(&self) -> Option<Transient> {
         match self {
             ReplicateError::Store(error) => error.transient(),
-            ReplicateError::Header(_) => None,
-            ReplicateError::Here(_) => self
-                .most_tries()
-                .is_none()
-                .then_some(Transient::Unreachable),
+            ReplicateError::Header(_) | ReplicateError::Upload(_) => None,
+            ReplicateError::Here(_) => {
+                (self.blame() == Blame::Site).then_some(Transient::Unreachable)
+            }
         }
     }
 
@@ -94,12 +130,14 @@ impl ReplicateError {
     }
 }
 
-fn of_refusal(status: StatusCode, code: &str) -> Option<u32> {
+fn of_refusal(status: StatusCode, code: &str) -> Blame {
+    let is_full = NO_SPACE.iter().any(|word| code.contains(word));
     match status.as_u16() {
-        _ if OF_SITE.contains(&code) => None,
-        300..=399 | 408 | 429 | 502..=599 => None,
-        500 | 401 | 403 => Some(MANY_TRIES),
-        _ => Some(FEW_TRIES),
+        _ if is_full || OF_SITE.contains(&code) => Blame::Site,
+        _ if OF_OBJECT.contains(&code) => Blame::Object { tries: 1 },
+        300..=399 | 408 | 429 | 502..=599 => Blame::Site,
+        500 | 401 | 403 => Blame::Unknown { tries: MANY_TRIES },
+        _ => Blame::Unknown { tries: FEW_TRIES },
     }
 }
 
@@ -117,7 +155,7 @@ mod tests {
     /// lose any.
     #[test]
     fn offline_site_is_retried_and_rejected_object_is_abandoned() {
-        let tries =
+        let blame =
             |status: u16, code| of_refusal(StatusCode::from_u16(status).unwrap_or_default(), code);
         for (status, code) in [
             (503, "SlowDown"),
@@ -127,17 +165,20 @@ mod tests {
             (404, "NoSuchBucket"),
             (403, "InvalidAccessKeyId"),
             (403, "QuotaExceeded"),
+            (400, "XMinioAdminBucketQuotaExceeded"),
         ] {
-            assert_eq!(tries(status, code), None, "{status} {code}");
+            assert_eq!(blame(status, code), Blame::Site, "{status} {code}");
         }
-        for (status, code) in [
-            (400, "KeyTooLongError"),
-            (400, "MetadataTooLarge"),
-            (501, "NotImplemented"),
-            (404, ""),
+        for code in ["KeyTooLongError", "MetadataTooLarge", "InvalidTag"] {
+            assert_eq!(blame(400, code), Blame::Object { tries: 1 }, "{code}");
+        }
+        for (status, code, tries) in [
+            (501, "NotImplemented", FEW_TRIES),
+            (400, "InvalidArgument", FEW_TRIES),
+            (404, "", FEW_TRIES),
+            (403, "AccessDenied", MANY_TRIES),
         ] {
-            assert!(tries(status, code).is_some(), "{status} {code}");
+            assert_eq!(blame(status, code), Blame::Unknown { tries }, "{code}");
         }
-        assert!(tries(403, "AccessDenied") > tries(400, "InvalidArgument"));
     }
 }

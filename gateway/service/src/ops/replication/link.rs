@@ -15,11 +15,13 @@ use minikv_model::object::replica::ReplicaSource;
 use minikv_model::object::replication::{BucketReplicationRule, Destination};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{OnceCell, OwnedMutexGuard};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::SiteCounts;
-use super::failure::ReplicateError;
-use super::worker::Tries;
+use super::failure::{Blame, ReplicateError};
+use super::report::Report;
+use super::send::VersionToReplicate;
+use super::tries::Tries;
 use crate::ops::OpContext;
 use crate::outbound::client::SendError;
 use crate::outbound::slots::DeliverySlots;
@@ -58,6 +60,12 @@ pub struct ReplicationLink {
     pub origin: ReplicaSource,
     pub counts: Arc<SiteCounts>,
     pub(super) tries: Mutex<Tries>,
+    /// Whether other keys might succeed despite the last failure.
+    pub(super) may_accept_others: AtomicBool,
+    /// The hashes of the versions that the report lists as failed.
+    listed: Mutex<Vec<u64>>,
+    /// Held while the failures in the report are changed.
+    pub(super) reporting: tokio::sync::Mutex<()>,
     rules: RwLock<Arc<Vec<BucketReplicationRule>>>,
     takes_locks: OnceCell<bool>,
     /// When the destination last reported that versioning is enabled.
@@ -90,6 +98,9 @@ impl ReplicationLink {
             site,
             origin,
             tries: Mutex::default(),
+            may_accept_others: AtomicBool::new(false),
+            listed: Mutex::default(),
+            reporting: tokio::sync::Mutex::default(),
             rules: RwLock::default(),
             takes_locks: OnceCell::new(),
             versioned_at: Mutex::default(),
@@ -167,7 +178,7 @@ impl ReplicationLink {
             Ok(_) => format!(
                 "versioning is not enabled on the destination bucket {bucket}; enable it to resume"
             ),
-            Err(error) if error.most_tries().is_none() => return Err(error),
+            Err(error) if error.blame() == Blame::Site => return Err(error),
             Err(error) => {
                 format!("GetBucketVersioning failed for the destination bucket {bucket}: {error}")
             }
@@ -191,7 +202,7 @@ impl ReplicationLink {
             }
             let error = ReplicateError::from(error);
             // Not every store supports this call or allows every user to make it.
-            match is_refused && error.most_tries().is_some() {
+            match is_refused && error.blame() != Blame::Site {
                 true => Ok(false),
                 false => Err(error),
             }
@@ -199,7 +210,22 @@ impl ReplicationLink {
         self.takes_locks.get_or_try_init(ask).await.copied()
     }
 
+    pub fn set_listed(&self, report: &Report) {
+        *self.listed.lock() = report
+            .failures
+            .iter()
+            .map(|failed| version_hash(&failed.key, &failed.version))
+            .collect();
+    }
+
+    pub fn is_listed(&self, source: VersionToReplicate<'_>) -> bool {
+        self.listed
+            .lock()
+            .contains(&version_hash(source.key, source.version))
+    }
+
     pub fn begin_resync(&self, is_asked: bool) {
+        self.tries.lock().forget_resync(None);
         *self.resyncs.lock() = Some(is_asked);
         self.has_missed.store(false, Ordering::Release);
     }
@@ -207,6 +233,7 @@ impl ReplicationLink {
     /// Records that changes were lost. Newer changes must not be written to the destination until a
     /// resync has started, or they would be stored above the lost ones.
     pub fn miss(&self) {
+        self.tries.lock().forget_all();
         self.has_missed.store(true, Ordering::Release);
         *self.resyncs.lock() = Some(true);
     }
@@ -215,8 +242,8 @@ impl ReplicationLink {
         if self.has_missed.load(Ordering::Acquire) {
             return;
         }
-        let until = self.ctx.now_ms() + OVERLAP_MS;
-        self.unsure_until_ms.store(until, Ordering::Release);
+        self.doubt_until(self.ctx.now_ms() + OVERLAP_MS);
+        self.tries.lock().forget_resync(None);
         *self.resyncs.lock() = None;
     }
 
@@ -225,10 +252,19 @@ impl ReplicationLink {
         *self.resyncs.lock()
     }
 
+    /// Records that changes before this time may already be at the destination.
+    pub fn doubt_until(&self, time_ms: u64) {
+        self.unsure_until_ms.fetch_max(time_ms, Ordering::AcqRel);
+    }
+
     /// Whether a change made at this time may already be at the destination.
     pub fn is_unsure(&self, time_ms: u64) -> bool {
         time_ms < self.unsure_until_ms.load(Ordering::Acquire)
     }
+}
+
+fn version_hash(key: &str, version: &str) -> u64 {
+    xxh3_64_with_seed(key.as_bytes(), xxh3_64(version.as_bytes()))
 }
 
 /// The earliest feed position at which any of the rules starts.

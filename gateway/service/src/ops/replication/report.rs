@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 pub const TABLE: SharedTable = SharedTable::Replications;
 const MAX_TRIES: usize = 16;
-/// The number of failed versions that are listed individually. All are counted.
-const MOST_LISTED: usize = 20;
+/// Failures are listed until their JSON exceeds this size. Later ones are only counted.
+const LIST_BYTES: usize = 32 << 10;
 
 /// A version that the destination rejected.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -48,12 +48,15 @@ pub struct Resync {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// The number of abandoned versions.
+    /// The number of abandoned versions that are neither repaired nor dismissed.
     #[serde(default)]
     pub failed: u64,
-    /// The most recent failures.
+    /// As many of them as fit, oldest first.
     #[serde(default)]
     pub failures: Vec<FailedVersion>,
+    /// How many unlisted failures the running resync may meet again without counting them twice.
+    #[serde(default)]
+    pub recounted: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resync: Option<Resync>,
     /// The number of delivery queue gaps for which a resync was started.
@@ -66,16 +69,46 @@ pub struct Report {
 
 impl Report {
     pub fn fail(&mut self, failed: FailedVersion) {
-        self.failed += 1;
-        self.failures.push(failed);
-        let over = self.failures.len().saturating_sub(MOST_LISTED);
-        self.failures.drain(..over);
+        let is_same =
+            |known: &&mut FailedVersion| known.key == failed.key && known.version == failed.version;
+        if let Some(known) = self.failures.iter_mut().find(is_same) {
+            *known = failed;
+        } else if serde_json::to_vec(&self.failures).is_ok_and(|text| text.len() < LIST_BYTES) {
+            self.failed += 1;
+            self.failures.push(failed);
+        } else if self.running().is_some() && self.recounted > 0 {
+            self.recounted -= 1;
+        } else {
+            self.failed += 1;
+        }
     }
 
-    /// Also retries the abandoned versions.
-    pub fn begin_resync(&mut self, now_ms: u64, is_asked: bool) {
-        self.failed = 0;
+    pub fn repair(&mut self, key: &str, version: &str) {
+        self.remove(|failed| failed.key == key && failed.version == version);
+    }
+
+    /// Removes the listed failures of a key, or all failures. Returns how many.
+    pub fn dismiss(&mut self, key: Option<&str>) -> u64 {
+        if let Some(key) = key {
+            return self.remove(|failed| failed.key == key);
+        }
         self.failures.clear();
+        self.recounted = 0;
+        std::mem::take(&mut self.failed)
+    }
+
+    fn remove(&mut self, is_meant: impl Fn(&FailedVersion) -> bool) -> u64 {
+        let removed = self
+            .failures
+            .extract_if(.., |failed| is_meant(failed))
+            .count() as u64;
+        self.failed = self.failed.saturating_sub(removed);
+        removed
+    }
+
+    /// Also retries the abandoned versions, which stay listed until that succeeds.
+    pub fn begin_resync(&mut self, now_ms: u64, is_asked: bool) {
+        self.recounted = self.failed.saturating_sub(self.failures.len() as u64);
         self.resync = Some(Resync {
             begun_ms: now_ms,
             is_asked,
@@ -127,25 +160,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_failures_are_counted_and_the_last_ones_listed() {
+    fn failures_stay_until_repaired_or_dismissed_in_bounded_space() {
         let mut report = Report::default();
-        for number in 0..50 {
-            report.fail(FailedVersion {
-                key: number.to_string(),
-                version: String::new(),
-                error: String::new(),
-                time: String::new(),
-            });
+        for round in 1..=3 {
+            for number in 0..50 {
+                report.fail(FailedVersion {
+                    key: number.to_string(),
+                    version: "v".to_owned(),
+                    error: "x".repeat(1_000),
+                    time: String::new(),
+                });
+            }
+            report.begin_resync(round, true);
+            assert_eq!((report.failed, &*report.failures[0].key), (50, "0"));
         }
-        assert_eq!((report.failed, report.failures.len()), (50, MOST_LISTED));
-        assert_eq!(
-            report.failures.last().map(|failed| &*failed.key),
-            Some("49")
-        );
-        report.begin_resync(5, true);
-        assert_eq!((report.failed, report.failures.len()), (0, 0));
-        assert!(report.running().is_some());
         let text = serde_json::to_vec(&report).unwrap_or_default();
+        assert!(text.len() < LIST_BYTES + 2_000);
         assert_eq!(Report::decode(&text), report);
+        report.repair("0", "v");
+        report.repair("1", "another");
+        assert_eq!(report.dismiss(Some("1")), 1);
+        assert_eq!(report.dismiss(None), 48);
+        assert_eq!((report.failed, report.failures.len()), (0, 0));
     }
 }

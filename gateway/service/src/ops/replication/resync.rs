@@ -6,8 +6,8 @@
 //! Always true:
 //! * the scan resumes where it left off after a restart;
 //! * no version is inserted below a newer version of the same key, because S3 has no call for that;
-//! * a key that cannot be checked at the destination is abandoned after several attempts and does
-//!   not block other keys.
+//! * the saved position never passes a key that is still to be retried, but later keys are
+//!   attempted in the meantime.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,21 +19,20 @@ use minikv_cluster::kv::{KvError, Revision};
 use minikv_model::auth::permit::Action;
 use minikv_model::object::replication::BucketReplicationRule;
 
-use super::failure::ReplicateError;
 use super::link::ReplicationLink;
 use super::report::{Report, Resync};
 use super::send::{Cause, VersionToReplicate};
+use super::tries::{Step, Timing};
 use super::worker::hides;
 use crate::ops::version_name::client_id;
 use crate::ops::{OpError, authorize};
-use crate::outbound::store::StoreError;
+use crate::outbound::client::SendError;
+use crate::outbound::lookahead::EarlyReceiver;
 use crate::store::{ListItem, ListPoint, ListRequest, Version};
 
 const PAGE: u32 = 1_000;
 /// The number of keys processed concurrently.
 const AT_ONCE: usize = 8;
-/// The number of attempts for a version that the destination rejects.
-const TRIES: u32 = 3;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const SAVE_INTERVAL: Duration = Duration::from_secs(3);
@@ -48,6 +47,14 @@ pub struct LocalVersion {
 }
 
 impl LocalVersion {
+    pub fn source<'a>(&'a self, key: &'a str) -> VersionToReplicate<'a> {
+        VersionToReplicate {
+            key,
+            version: &self.name,
+            revision: self.revision,
+        }
+    }
+
     fn of(version: &Version) -> LocalVersion {
         LocalVersion {
             name: client_id(version),
@@ -61,17 +68,11 @@ impl LocalVersion {
 struct Key {
     name: String,
     versions: Vec<LocalVersion>,
-    /// The number of attempts so far.
-    tried: u32,
 }
 
 impl Key {
     fn new(name: String, versions: Vec<LocalVersion>) -> Key {
-        Key {
-            name,
-            versions,
-            tried: 0,
-        }
+        Key { name, versions }
     }
 }
 
@@ -83,9 +84,8 @@ impl ReplicationLink {
         let jobs = self.ctx.outbound().kv().jobs();
         let job = jobs.register_for("replication-resync", &self.bucket.name);
         let mut saved_at = clock::now();
-        let cause = Cause::Walk {
-            is_asked: resync.is_asked,
-        };
+        // Keys up to this one have had an early attempt. `None` once all have.
+        let mut ahead = Some(String::new());
         loop {
             let page = self.page(&resync.after).await;
             let Some((mut keys, is_last)) = job.report(page.map_err(JobError::transient)) else {
@@ -94,30 +94,31 @@ impl ReplicationLink {
             };
             let last = keys.back().map(|key| key.name.clone());
             let mut pause = SHORTEST_PAUSE;
-            while !keys.is_empty() {
-                let tried = std::mem::take(&mut keys).into_iter();
-                let tried = tried.map(|key| self.bring_up_or_give_up(key, cause));
-                let mut tried = stream::iter(tried).buffer_unordered(AT_ONCE);
-                resync.error = None;
-                while let Some(tried) = tried.next().await {
-                    match tried {
-                        Ok(sent) => {
-                            resync.keys += 1;
-                            resync.sent += sent;
-                        }
-                        Err((key, error)) => {
-                            resync.error = Some(error.to_string());
-                            keys.push_back(key);
-                        }
-                    }
+            ahead = ahead
+                .filter(|_| !is_last)
+                .map(|ahead| ahead.max(last.clone().unwrap_or_default()));
+            loop {
+                let count = keys.len();
+                let mut done = self.try_keys(&mut keys, &mut resync, Timing::InOrder).await;
+                resync.keys += (count - keys.len()) as u64;
+                if is_last && done.is_ok() {
+                    done = self.recheck_all().await;
                 }
-                if resync.error.is_some() {
-                    if !self.save_walk(&resync).await {
-                        return;
-                    }
-                    clock::sleep(pause).await;
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                resync.error = done.err().map(|error| error.to_string());
+                if resync.error.is_none() {
+                    break;
                 }
+                if !self.save_walk(&resync).await {
+                    return;
+                }
+                let paused_at = clock::now();
+                job.report(
+                    self.scan_ahead(&mut ahead, &mut resync, pause)
+                        .await
+                        .map_err(JobError::transient),
+                );
+                clock::sleep(pause.saturating_sub(paused_at.elapsed())).await;
+                pause = (pause * 2).min(LONGEST_PAUSE);
             }
             if let Some(last) = last {
                 resync.after = last;
@@ -157,28 +158,74 @@ impl ReplicationLink {
         }
     }
 
-    /// Like `bring_up`, but abandons the key once the destination has rejected it too often.
-    async fn bring_up_or_give_up(
+    /// Spends a pause on the pages after `ahead`, until a key in them fails.
+    async fn scan_ahead(
         &self,
-        mut key: Key,
+        ahead: &mut Option<String>,
+        resync: &mut Resync,
+        pause: Duration,
+    ) -> Result<(), OpError> {
+        let began = clock::now();
+        while let Some(after) = ahead
+            && self.may_accept_others()
+            && began.elapsed() < pause
+        {
+            let (mut keys, is_last) = self.page(after).await?;
+            let last = keys.back().filter(|_| !is_last).map(|key| key.name.clone());
+            // The scan reports the error if it recurs when it reaches this page.
+            let has_failed = self
+                .try_keys(&mut keys, resync, Timing::Early)
+                .await
+                .is_err();
+            if self.may_accept_others() {
+                *ahead = last;
+            }
+            if has_failed {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Attempts each key once, and leaves those that failed in `keys`. Returns the last error.
+    async fn try_keys(
+        &self,
+        keys: &mut Keys,
+        resync: &mut Resync,
+        timing: Timing,
+    ) -> Result<(), SendError> {
+        let cause = Cause::Walk {
+            is_asked: resync.is_asked,
+        };
+        let mut tried = stream::iter(std::mem::take(keys))
+            .map(|key| self.try_key(key, cause, timing))
+            .buffer_unordered(AT_ONCE);
+        let mut result = Ok(());
+        while let Some((key, sent)) = tried.next().await {
+            match sent {
+                Ok(sent) => resync.sent += sent,
+                Err(error) => {
+                    keys.push_back(key);
+                    result = Err(error);
+                }
+            }
+        }
+        result
+    }
+
+    async fn try_key(
+        &self,
+        key: Key,
         cause: Cause<'_>,
-    ) -> Result<u64, (Key, ReplicateError)> {
+        timing: Timing,
+    ) -> (Key, Result<u64, SendError>) {
         let _turn = self.turn(key.name.as_bytes()).await;
         let _slot = self.site.bulk.acquire().await;
-        let error = match Box::pin(self.bring_up(&key.name, &key.versions, cause)).await {
-            Ok(sent) => return Ok(sent),
-            Err(error) => error,
-        };
-        key.tried += 1;
-        if error.most_tries().is_none_or(|most| key.tried < most) {
-            return Err((key, error));
+        let sent = Box::pin(self.bring_up(&key.name, &key.versions, cause, timing)).await;
+        if sent.is_ok() && timing == Timing::InOrder {
+            self.tries.lock().forget_resync(Some(&key.name));
         }
-        let newest = key.versions.first().map(|version| version.name.clone());
-        let told = self.give_up(&key.name, newest.unwrap_or_default(), &error);
-        match told.await {
-            Ok(()) => Ok(0),
-            Err(error) => Err((key, StoreError::from(error).into())),
-        }
+        (key, sent)
     }
 
     /// Sends the versions that the destination is missing, and returns how many. `versions` is
@@ -188,13 +235,23 @@ impl ReplicationLink {
         key: &str,
         versions: &[LocalVersion],
         cause: Cause<'_>,
-    ) -> Result<u64, ReplicateError> {
+        timing: Timing,
+    ) -> Result<u64, SendError> {
         let wants =
             |rule: &BucketReplicationRule| cause.counts(rule) && rule.has_key(key.as_bytes());
         if versions.is_empty() || !self.rules().iter().any(wants) {
             return Ok(0);
         }
-        let there = self.there(key).await?;
+        let Some(attempt) = self.tries.lock().begin(key, Step::Compare, timing) else {
+            return Ok(0);
+        };
+        let there = self.there(key).await.map_err(Into::into);
+        let Some(there) = self
+            .settle(versions[0].source(key), &attempt, there)
+            .await?
+        else {
+            return Ok(0);
+        };
         let mut markers = there.markers;
         let mut sent = 0;
         let missing = versions.iter().rev();
@@ -203,7 +260,7 @@ impl ReplicationLink {
                 markers -= 1;
                 continue;
             }
-            if self.bring(key, version, cause).await? {
+            if self.bring(key, version, cause, timing).await? {
                 sent += 1;
                 // The version just sent is newer than the destination's existing delete markers.
                 // Later markers must therefore be sent, or the object would reappear.
@@ -218,40 +275,24 @@ impl ReplicationLink {
         key: &str,
         version: &LocalVersion,
         cause: Cause<'_>,
-    ) -> Result<bool, ReplicateError> {
-        let source = VersionToReplicate {
-            key,
-            version: &version.name,
-            revision: version.revision,
+        timing: Timing,
+    ) -> Result<bool, SendError> {
+        let (source, step) = (version.source(key), Step::Resend(version.revision));
+        let Some(mut attempt) = self.tries.lock().begin(key, step, timing) else {
+            return Ok(false);
         };
-        for tried in 1.. {
-            let sent = match version.is_marker {
-                true if !hides(&self.rules(), key.as_bytes(), cause) => return Ok(false),
-                true => self.hide(key).await,
-                // The failed attempt might have stored the version anyway.
-                false if tried > 1 && self.there(key).await?.newest >= Some(version.revision) => {
-                    Ok(true)
-                }
-                false => self.send(source, cause).await,
-            };
-            let error = match sent {
-                Err(error) if error.is_gone() || error.needs_client() => return Ok(false),
-                // `bring_up` counts the markers at the destination before it tries again.
-                Err(error) if version.is_marker && error.transient().is_some() => {
-                    return Err(error);
-                }
-                Err(error) if error.most_tries().is_some() => error,
-                done => return done,
-            };
-            if tried == TRIES {
-                let told = self.give_up(key, version.name.clone(), &error).await;
-                return told
-                    .map(|()| false)
-                    .map_err(|error| StoreError::from(error).into());
-            }
-            clock::sleep(SHORTEST_PAUSE).await;
+        let sent = if !version.is_marker {
+            self.send(source, cause, &mut attempt).await
+        } else if hides(&self.rules(), key.as_bytes(), cause) {
+            self.hide(key).await
+        } else {
+            Ok(false)
+        };
+        let is_sent = self.settle(source, &attempt, sent).await? == Some(true);
+        if is_sent {
+            self.unlist(source).await?;
         }
-        Ok(false)
+        Ok(is_sent)
     }
 
     async fn scan(

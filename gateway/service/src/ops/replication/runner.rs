@@ -305,6 +305,7 @@ impl Links {
         // Do this before the queue starts, so that it does not write newer versions above older ones
         // that are still to be sent.
         let report = tell(ctx, name, &spec.rules, progress.told.gaps).await?;
+        link.set_listed(&report);
         if let Some(resync) = report.running() {
             link.begin_resync(resync.is_asked);
         }
@@ -313,7 +314,8 @@ impl Links {
         let (counts, at) = (Arc::new(DeliveryCounts::default()), (progress, revision));
         queues.start(
             name,
-            DeliveryQueue::new(kv.clone(), name, link.clone(), counts.clone(), at),
+            DeliveryQueue::new(kv.clone(), name, link.clone(), counts.clone(), at)
+                .with_lookahead(link.clone()),
         );
         let lane = (spec.to.site.clone(), counts);
         ctx.replications()
@@ -366,6 +368,7 @@ impl Running {
         let (kept, _) = progress::read(ctx.outbound().kv(), name).await?;
         let gaps = kept.map_or(0, |kept| kept.told.gaps);
         let report = tell(ctx, name, &rules, gaps).await?;
+        self.link.set_listed(&report);
         if self.rules != rules {
             self.rules.clone_from(&rules);
             self.link.set_rules(rules);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   one piece                       GET ──> PUT, with its checksum
-//!   uploaded in parts               each part ──> the same part there, so that the ETag stays
+//!   uploaded in parts               each part ──> a part there, numbered without gaps; the ETag stays
 //!   one piece that is very large    byte ranges ──> parts
 //! ```
 //! Always true:
@@ -25,7 +25,6 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use minikv_cluster::kv::{KeyChange, KvError, Revision};
 use minikv_model::object::checksum::{Algorithm, Checksum, ChecksumKind, RunningChecksum};
-use minikv_model::object::etag::unquoted;
 use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::replica::is_tagged_replica;
 use minikv_model::object::replication::{BucketReplicationRule, rule_for};
@@ -34,14 +33,15 @@ use parking_lot::Mutex;
 use super::failure::ReplicateError;
 use super::headers::ReplicaHeaders;
 use super::link::ReplicationLink;
+use super::tries::Attempt;
 use crate::ops::head_object::{FoundObject, find, permit};
 use crate::ops::version::{parts_of, tags_of};
 use crate::ops::{GetObject, ObjectHead, OpError, get_object};
 use crate::outbound::client::{Outgoing, whole};
 use crate::outbound::copy::part_size;
+use crate::outbound::multipart::{RemoteUpload, SentPart};
 use crate::outbound::slots::MAX_SMALL_BODY;
 use crate::outbound::store::{StoreRequest, StoreResponse};
-use crate::outbound::xml::escaped;
 use crate::store::ContentBytes;
 
 /// Larger objects are sent in parts, so that a broken connection does not restart the whole
@@ -83,7 +83,7 @@ impl Cause<'_> {
 /// How a version is split into parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct ReplicaPartPlan {
-    /// The part numbers.
+    /// The part numbers at the source.
     numbers: Vec<u32>,
     /// If set, the parts are ranges of `part_size` bytes. Otherwise they are the parts that the
     /// client uploaded.
@@ -114,7 +114,7 @@ impl ReplicaPartPlan {
 #[derive(Clone, Copy)]
 struct Upload<'a> {
     source: VersionToReplicate<'a>,
-    id: &'a str,
+    remote: &'a RemoteUpload,
     cut: &'a ReplicaPartPlan,
     /// The object's size in bytes.
     size: u64,
@@ -164,7 +164,7 @@ impl ReplicationLink {
         }
     }
 
-    fn get(&self, source: VersionToReplicate<'_>) -> GetObject {
+    pub(super) fn get(&self, source: VersionToReplicate<'_>) -> GetObject {
         GetObject {
             bucket: self.bucket_ref(),
             key: source.key.to_owned(),
@@ -178,6 +178,7 @@ impl ReplicationLink {
         &self,
         source: VersionToReplicate<'_>,
         cause: Cause<'_>,
+        attempt: &mut Attempt,
     ) -> Result<bool, ReplicateError> {
         let (asked, reader) = (self.get(source), self.reader());
         let (access, known) = permit(&self.ctx, &reader, &asked)
@@ -222,6 +223,7 @@ impl ReplicationLink {
         let parts = parts_of(&access.bucket, &version).await?;
         let parts = parts.iter().map(|part| part.number).collect();
         let cut = ReplicaPartPlan::of(parts, head.size, head.record.checksum.as_ref());
+        attempt.upload_bytes = Some(head.size);
         loop {
             let headers = sent.headers(self.ctx.outbound().kv().clock().retention_ms())?;
             let done = match &cut {
@@ -273,17 +275,11 @@ impl ReplicationLink {
         headers: HeaderMap,
         cut: &ReplicaPartPlan,
     ) -> Result<(), ReplicateError> {
-        let ask = |method| StoreRequest::key(method, &self.to.bucket, source.key);
+        let (bucket, key) = (&self.to.bucket, source.key);
         let create = |checksum: Option<&Checksum>| {
-            let create = ask(Method::POST)
-                .query("uploads", "")
-                .headers(headers.clone());
-            self.ask(match checksum {
-                None => create,
-                Some(sum) => create
-                    .header("x-amz-checksum-algorithm", sum.algorithm.name())
-                    .header("x-amz-checksum-type", sum.kind.name()),
-            })
+            let checksum = checksum.map(|sum| (sum.algorithm, Some(sum.kind.name())));
+            let create: StoreRequest = RemoteUpload::begin(bucket, key, checksum);
+            self.ask(create.headers(headers.clone()))
         };
         let mut checksum = head.record.checksum.as_ref();
         let mut created = create(checksum).await;
@@ -302,19 +298,17 @@ impl ReplicationLink {
             checksum = None;
             created = create(None).await;
         }
-        let created = created?.xml();
+        let remote = RemoteUpload::parse(bucket, key, &created?.body)?;
         let upload = Upload {
             source,
-            id: created.text_of("UploadId"),
+            remote: &remote,
             cut,
             size: head.size,
             checksum,
         };
         let done = self.send_parts(upload).await;
         if done.is_err()
-            && let Err(error) = self
-                .ask(ask(Method::DELETE).query("uploadId", upload.id))
-                .await
+            && let Err(error) = self.ask(remote.abort()).await
             && !error.is_missing()
         {
             tracing::warn!(to = %self.to.site, key = source.key, %error, "a failed multipart upload could not be aborted at the site");
@@ -323,18 +317,12 @@ impl ReplicationLink {
     }
 
     async fn send_parts(&self, upload: Upload<'_>) -> Result<(), ReplicateError> {
-        let mut parts: Vec<BoxFuture<'_, Result<String, ReplicateError>>> = Vec::new();
-        for number in &upload.cut.numbers {
-            parts.push(Box::pin(self.part(upload, *number)));
+        let mut parts: Vec<BoxFuture<'_, Result<SentPart, ReplicateError>>> = Vec::new();
+        for index in 0..upload.cut.numbers.len() {
+            parts.push(Box::pin(self.part(upload, index)));
         }
-        let parts: Vec<String> = stream::iter(parts).buffered(AT_ONCE).try_collect().await?;
-        let list = format!(
-            "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{}</CompleteMultipartUpload>",
-            parts.concat()
-        );
-        let mut end = StoreRequest::key(Method::POST, &self.to.bucket, upload.source.key)
-            .query("uploadId", upload.id)
-            .xml(list);
+        let parts: Vec<SentPart> = stream::iter(parts).buffered(AT_ONCE).try_collect().await?;
+        let mut end: StoreRequest = upload.remote.complete(&parts);
         if let Some(sum) = upload.checksum {
             end = end
                 .header(sum.algorithm.header(), &sum.text())
@@ -345,11 +333,11 @@ impl ReplicationLink {
     }
 
     /// Sends a part and returns its entry for the part list.
-    async fn part(&self, upload: Upload<'_>, number: u32) -> Result<String, ReplicateError> {
+    async fn part(&self, upload: Upload<'_>, index: usize) -> Result<SentPart, ReplicateError> {
         let mut backoff = self.site.store.policy().backoff();
         loop {
             // Boxed, because the futures of all parts exist at once.
-            let done = Box::pin(self.try_part(upload, number)).await;
+            let done = Box::pin(self.try_part(upload, index)).await;
             match done.as_ref().err().and_then(ReplicateError::transient) {
                 Some(cause) if backoff.retry(cause).await => {}
                 _ => return done,
@@ -380,9 +368,9 @@ impl ReplicationLink {
         Ok(running.finish())
     }
 
-    async fn try_part(&self, upload: Upload<'_>, number: u32) -> Result<String, ReplicateError> {
+    async fn try_part(&self, upload: Upload<'_>, index: usize) -> Result<SentPart, ReplicateError> {
         let _slot = self.site.streams.acquire().await;
-        let key = upload.source.key;
+        let (key, number) = (upload.source.key, upload.cut.numbers[index]);
         let mut asked = self.get(upload.source);
         match upload.cut.is_own {
             false => asked.part = Some(number),
@@ -402,21 +390,18 @@ impl ReplicationLink {
                 BASE64.encode(sum)
             }
         };
-        let mut ask = StoreRequest::key(Method::PUT, &self.to.bucket, key)
-            .query("partNumber", &number.to_string())
-            .query("uploadId", upload.id);
-        let mut line = format!("<Part><PartNumber>{number}</PartNumber>");
-        if upload.checksum.is_some() {
-            let name = algorithm.name();
-            ask = ask.header(algorithm.header(), &text);
-            line.push_str(&format!("<Checksum{name}>{text}</Checksum{name}>"));
-        } else {
-            ask = ask.header("content-md5", &text);
-        }
+        let header = upload
+            .checksum
+            .map_or("content-md5", |_| algorithm.header());
+        let ask = upload
+            .remote
+            .part::<StoreRequest>(index)
+            .header(header, &text);
         let answer = self.stream(ask, found.content, key).await?;
-        let etag = unquoted(answer.header("etag").unwrap_or_default());
-        line.push_str(&format!("<ETag>\"{}\"</ETag></Part>", escaped(etag)));
-        Ok(line)
+        Ok(SentPart {
+            etag: answer.header("etag").unwrap_or_default().to_owned(),
+            checksum: upload.checksum.map(|_| (algorithm, text)),
+        })
     }
 }
 

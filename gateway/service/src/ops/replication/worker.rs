@@ -3,14 +3,12 @@
 //! Always true: the queue advances past a change only if the destination has it, no rule matches it
 //! any more, or it was abandoned and recorded as failed.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use http::Method;
-use minikv_base::ids::GroupId;
-use minikv_cluster::kv::{ChangeFilter, ChangeKind, FeedPosition, KeyChange, KvError};
-use minikv_model::object::dates::rfc3339;
+use minikv_cluster::kv::{ChangeFilter, ChangeKind, KeyChange, KvError};
+use minikv_model::object::event_object::EventObject;
 use minikv_model::object::lock::mode_name;
 use minikv_model::object::replica;
 use minikv_model::object::replication::{BucketReplicationRule, Replication, rule_for};
@@ -18,20 +16,18 @@ use minikv_model::object::tags::Tags;
 
 use super::failure::ReplicateError;
 use super::link::ReplicationLink;
-use super::report::{FailedVersion, Report};
 use super::send::{Cause, VersionToReplicate};
+use super::tries::{Attempt, Step, Timing};
 use crate::ops::OpError;
 use crate::ops::version_name::client_id_in;
-use crate::ops::{GetObject, VersionRef, get_object_tagging, head_object};
+use crate::ops::{VersionRef, get_object_tagging, head_object};
 use crate::outbound::client::SendError;
 use crate::outbound::copy::{legal_hold_xml, retention_xml, tagging_xml};
 use crate::outbound::delivery_queue::Receiver;
+use crate::outbound::lookahead::EarlyReceiver;
 use crate::outbound::slots::MAX_SMALL_BODY;
 use crate::outbound::store::StoreRequest;
 use crate::tenancy::identity::change::ChangeError;
-
-/// The number of attempts for each change that the destination rejected.
-pub type Tries = BTreeMap<(GroupId, FeedPosition), u32>;
 
 /// Whether a change should be replicated, judging by the change alone.
 pub fn wants(rules: &[BucketReplicationRule], change: &KeyChange) -> bool {
@@ -94,90 +90,108 @@ impl Receiver for ReplicationLink {
     }
 
     async fn take(&self, change: &KeyChange) -> Result<(), SendError> {
+        self.replicate(change, Timing::InOrder).await?;
+        let step = Step::Change(change.group, change.position);
+        self.tries
+            .lock()
+            .forget(&String::from_utf8_lossy(&change.key), step);
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl EarlyReceiver for ReplicationLink {
+    fn may_accept_others(&self) -> bool {
+        self.may_accept_others.load(Ordering::Relaxed)
+    }
+
+    async fn take_early(&self, change: &KeyChange) -> Result<(), SendError> {
+        self.doubt_until(change.time_ms + 1);
+        self.replicate(change, Timing::Early).await
+    }
+}
+
+impl ReplicationLink {
+    async fn replicate(&self, change: &KeyChange, timing: Timing) -> Result<(), SendError> {
         let _turn = self.turn(&change.key).await;
-        let slots = if change.size > MAX_SMALL_BODY {
+        let size = EventObject::from_change(change).size.unwrap_or(change.size);
+        let slots = if size > MAX_SMALL_BODY {
             &self.site.bulk
         } else {
             &self.site.requests
         };
         let _slot = slots.acquire().await;
-        let key = String::from_utf8_lossy(&change.key);
-        let place = (change.group, change.position);
         // Boxed, so that a change holds little memory while it waits for its slot.
-        let error = match Box::pin(self.carry(change, &key)).await {
-            Ok(is_sent) => {
-                let sent = u64::from(is_sent);
-                self.counts.sent.fetch_add(sent, Ordering::Relaxed);
-                self.tries.lock().remove(&place);
-                return Ok(());
-            }
-            Err(error) if error.is_gone() => return Ok(()),
-            Err(error) if error.needs_client() => {
-                self.counts.skipped.fetch_add(1, Ordering::Relaxed);
-                return Ok(());
-            }
-            Err(error) => error,
-        };
-        self.counts.failed.fetch_add(1, Ordering::Relaxed);
-        let tried = {
-            let mut tries = self.tries.lock();
-            let tried = tries.entry(place).or_default();
-            *tried += 1;
-            *tried
-        };
-        if error.most_tries().is_none_or(|most| tried < most) {
-            return Err(error.into());
-        }
-        let version = client_id_in(change);
-        self.give_up(&key, version, &error).await?;
-        self.tries.lock().remove(&place);
-        Ok(())
-    }
-}
-
-impl ReplicationLink {
-    /// Records a version that the destination rejects as failed, and continues without it.
-    pub async fn give_up(
-        &self,
-        key: &str,
-        version: String,
-        error: &ReplicateError,
-    ) -> Result<(), SendError> {
-        let failed = FailedVersion {
-            key: key.to_owned(),
-            version,
-            error: error.to_string().chars().take(300).collect(),
-            time: rfc3339(self.ctx.now_ms()),
-        };
-        tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, key, %error, "a version was not replicated; run `minikv replication resync` to retry");
-        let kv = self.ctx.outbound().kv();
-        let told = Report::change(kv, &self.name, |report| report.fail(failed.clone()));
-        told.await
-            .map_err(|error| SendError::Store(error.to_string()))?;
-        self.counts.given_up.fetch_add(1, Ordering::Relaxed);
-        Ok(())
+        Box::pin(self.try_change(change, timing)).await
     }
 
-    /// Replicates one change. Returns whether anything was sent.
-    async fn carry(&self, change: &KeyChange, key: &str) -> Result<bool, ReplicateError> {
-        let version = client_id_in(change);
+    async fn try_change(&self, change: &KeyChange, timing: Timing) -> Result<(), SendError> {
+        let (key, version) = (String::from_utf8_lossy(&change.key), client_id_in(change));
         let source = VersionToReplicate {
-            key,
+            key: &key,
             version: &version,
             revision: change.revision,
         };
+        let step = Step::Change(change.group, change.position);
+        let Some(mut attempt) = self.tries.lock().begin(&key, step, timing) else {
+            return Ok(());
+        };
+        let is_version = matches!(change.kind, ChangeKind::Put | ChangeKind::DeleteMarker);
+        let resync = self.resyncs().filter(|_| is_version);
+        if let Some(is_asked) = resync {
+            // Older versions go first, because a version cannot be inserted below a newer one.
+            let mut older = self
+                .versions_here(&key)
+                .await
+                .map_err(ReplicateError::from)?;
+            older.retain(|version| version.revision < change.revision);
+            self.bring_up(&key, &older, Cause::Walk { is_asked }, timing)
+                .await?;
+        }
+        let is_unsure = resync.is_some() || attempt.is_retry() || self.is_unsure(change.time_ms);
+        let result = self.carry(change, source, is_unsure, &mut attempt).await;
+        if !attempt.is_early() && result.as_ref().is_err_and(ReplicateError::needs_client) {
+            self.counts.skipped.fetch_add(1, Ordering::Relaxed);
+        }
+        if self.settle(source, &attempt, result).await? != Some(true) {
+            return Ok(());
+        }
+        self.counts.sent.fetch_add(1, Ordering::Relaxed);
+        if !self.is_listed(source) {
+            return Ok(());
+        }
+        // If this fails, the queue offers the change again.
+        self.doubt_until(change.time_ms + 1);
+        if is_version {
+            self.unlist(source).await
+        } else {
+            self.recheck(&key, &version).await
+        }
+    }
+
+    /// Replicates one change, which the destination may already have if `is_unsure`. Returns whether
+    /// anything was sent.
+    async fn carry(
+        &self,
+        change: &KeyChange,
+        source: VersionToReplicate<'_>,
+        is_unsure: bool,
+        attempt: &mut Attempt,
+    ) -> Result<bool, ReplicateError> {
+        let key = source.key;
         match change.kind {
             ChangeKind::Put => {
-                if self.is_unsure_of(change, key).await?
-                    && self.there(key).await?.newest >= Some(change.revision)
-                {
+                if is_unsure && self.there(key).await?.newest >= Some(change.revision) {
                     return Ok(false);
                 }
-                self.send(source, Cause::Change(change)).await
+                self.send(source, Cause::Change(change), attempt).await
             }
             ChangeKind::DeleteMarker => {
-                if self.is_unsure_of(change, key).await? && self.has_marker(change, key).await? {
-                    return Ok(false);
+                if is_unsure {
+                    let (there, here) = (self.there(key).await?, self.versions_here(key).await?);
+                    if there.has_marker(change.revision, &here) != Some(false) {
+                        return Ok(false);
+                    }
                 }
                 self.hide(key).await
             }
@@ -185,38 +199,6 @@ impl ReplicationLink {
             ChangeKind::Lock => self.send_lock(source).await,
             ChangeKind::Delete | ChangeKind::RemoveVersion => Ok(false),
         }
-    }
-
-    /// Whether the destination may already have this change. During a resync, first sends the key's
-    /// older versions, because a version cannot be inserted below a newer one.
-    async fn is_unsure_of(&self, change: &KeyChange, key: &str) -> Result<bool, ReplicateError> {
-        if let Some(is_asked) = self.resyncs() {
-            let versions = self.versions_here(key).await?;
-            let older = versions
-                .into_iter()
-                .filter(|version| version.revision < change.revision);
-            let older: Vec<_> = older.collect();
-            self.bring_up(key, &older, Cause::Walk { is_asked }).await?;
-            return Ok(true);
-        }
-        let was_tried = self
-            .tries
-            .lock()
-            .contains_key(&(change.group, change.position));
-        Ok(was_tried || self.is_unsure(change.time_ms))
-    }
-
-    async fn has_marker(&self, change: &KeyChange, key: &str) -> Result<bool, ReplicateError> {
-        let there = self.there(key).await?;
-        if there.newest > Some(change.revision) {
-            return Ok(true);
-        }
-        let here = self.versions_here(key).await?.into_iter();
-        let until = here.filter(|version| version.is_marker && version.revision <= change.revision);
-        let after = until.filter(|version| Some(version.revision) > there.newest);
-        let here = after.count();
-        // The marker may have been permanently deleted in the meantime.
-        Ok(here <= there.markers)
     }
 
     /// Creates a delete marker at the destination.
@@ -228,7 +210,7 @@ impl ReplicationLink {
         Ok(true)
     }
 
-    async fn send_tags(&self, source: VersionToReplicate<'_>) -> Result<bool, ReplicateError> {
+    pub async fn send_tags(&self, source: VersionToReplicate<'_>) -> Result<bool, ReplicateError> {
         let named = VersionRef {
             bucket: self.bucket_ref(),
             key: source.key.to_owned(),
@@ -257,16 +239,11 @@ impl ReplicationLink {
         Ok(true)
     }
 
-    async fn send_lock(&self, source: VersionToReplicate<'_>) -> Result<bool, ReplicateError> {
+    pub async fn send_lock(&self, source: VersionToReplicate<'_>) -> Result<bool, ReplicateError> {
         if !self.takes_locks().await? {
             return Ok(false);
         }
-        let asked = GetObject {
-            bucket: self.bucket_ref(),
-            key: source.key.to_owned(),
-            version: Some(source.version.to_owned()),
-            ..GetObject::default()
-        };
+        let asked = self.get(source);
         let lock = head_object(&self.ctx, &self.reader(), asked).await?.lock;
         let Some(found) = self.replica_of(source.key, source.revision).await? else {
             return Ok(false);
