@@ -1,9 +1,10 @@
-//! Begins, completes and aborts the multipart uploads of a command.
+//! Begins the multipart uploads of a command, and aborts those that fail or are canceled.
 //!
 //! Always true: an upload is tracked from before its first request, so it can be aborted even if
 //! the command is canceled before the upload ID arrives.
 //!
-//! Elsewhere: sending the parts (`upload`, `copy::between_buckets`, `import::parts`).
+//! Elsewhere: the requests (`outbound::multipart`), and sending the parts (`upload`,
+//! `copy::between_buckets`, `import::parts`).
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,7 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{FutureExt, LocalBoxFuture, Shared, join_all};
 use http::{HeaderMap, Method};
-use minikv_service::outbound::xml::{Element, escaped};
+use minikv_service::outbound::multipart::{ObjectRequest, RemoteUpload};
+use minikv_service::outbound::xml::Element;
 
 use super::client::body::CallBody;
 use super::client::{CliClient, ClientCall};
@@ -26,7 +28,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct OpenUpload {
     number: u64,
-    pub id: String,
+    pub remote: RemoteUpload,
     /// Of the response to CreateMultipartUpload.
     pub headers: HeaderMap,
 }
@@ -55,7 +57,7 @@ impl OpenUploads {
         }
     }
 
-    /// Sends `create`, the CreateMultipartUpload request for this key.
+    /// Sends `create`, which is `RemoteUpload::begin` for this key.
     pub async fn begin(
         &self,
         bucket: &str,
@@ -63,9 +65,14 @@ impl OpenUploads {
         create: ClientCall,
     ) -> Result<OpenUpload, Failure> {
         let number = self.next_number.replace(self.next_number.get() + 1);
-        let created = send_create(self.client.clone(), create, number)
-            .boxed_local()
-            .shared();
+        let created = send_create(
+            self.client.clone(),
+            create,
+            (bucket.to_owned(), key.to_owned()),
+            number,
+        )
+        .boxed_local()
+        .shared();
         let upload = TrackedUpload {
             bucket: bucket.to_owned(),
             key: key.to_owned(),
@@ -110,10 +117,9 @@ impl OpenUploads {
             key,
             created,
         } = upload;
-        let call = ClientCall::new(Method::DELETE).bucket(&bucket).key(&key);
         let abort = async move {
-            let id = created.await.ok()?.id;
-            self.client.send(call.query("uploadId", &id)).await.err()
+            let call = created.await.ok()?.remote.abort();
+            self.client.send(call).await.err()
         };
         let why = match tokio::time::timeout(ABORT_TIMEOUT, abort).await {
             Ok(Some(failure)) if failure.exit != Exit::NotFound => failure.what,
@@ -130,48 +136,36 @@ impl OpenUploads {
 async fn send_create(
     client: Rc<CliClient>,
     create: ClientCall,
+    (bucket, key): (String, String),
     number: u64,
 ) -> Result<OpenUpload, Failure> {
     let (headers, body) = client.send(create).await?;
-    let result = std::str::from_utf8(&body).ok().and_then(Element::parse);
-    let id = result.unwrap_or_default().text_of("UploadId").to_owned();
-    if id.is_empty() {
-        return Err(Failure::new(
-            Exit::Failure,
-            "the server did not return an upload ID",
-        ));
-    }
+    let remote = RemoteUpload::parse(&bucket, &key, &body)
+        .map_err(|error| Failure::new(Exit::Failure, error.to_string()))?;
     Ok(OpenUpload {
         number,
-        id,
+        remote,
         headers,
     })
 }
 
-pub struct SentPart {
-    pub etag: String,
-    pub crc64nvme: String,
-}
-
-/// Sends `call` with the list of parts, which are numbered from 1. Returns the object's ETag.
-pub async fn complete(
-    client: &CliClient,
-    call: ClientCall,
-    parts: &[SentPart],
-) -> Result<String, Failure> {
-    let mut list = "<CompleteMultipartUpload>".to_owned();
-    for (number, part) in (1_u32..).zip(parts) {
-        list.push_str(&format!(
-            "<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag><ChecksumCRC64NVME>{}</ChecksumCRC64NVME></Part>",
-            escaped(&part.etag),
-            escaped(&part.crc64nvme)
-        ));
+impl ObjectRequest for ClientCall {
+    fn object(method: Method, bucket: &str, key: &str) -> Self {
+        ClientCall::new(method).bucket(bucket).key(key)
     }
-    list.push_str("</CompleteMultipartUpload>");
-    let call = call
-        .header("content-type", "application/xml")
-        .content(CallBody::Bytes(Bytes::from(list)), None);
-    etag_in(&client.send_xml(call).await?)
+
+    fn with_query(self, name: &str, value: &str) -> Self {
+        self.query(name, value)
+    }
+
+    fn with_header(self, name: &'static str, value: &str) -> Self {
+        self.header(name, value)
+    }
+
+    fn with_xml(self, text: String) -> Self {
+        self.header("content-type", "application/xml")
+            .content(CallBody::Bytes(Bytes::from(text)), None)
+    }
 }
 
 /// S3 may respond to a completion or a copy with 200 and an error in the body.

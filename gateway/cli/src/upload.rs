@@ -17,13 +17,15 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use http::Method;
 use indicatif::ProgressBar;
+use minikv_model::object::checksum::Algorithm;
 use minikv_service::outbound::copy::{MIN_PART, part_size};
+use minikv_service::outbound::multipart::{RemoteUpload, SentPart};
 
 use super::client::body::{CallBody, ProgressCallback};
 use super::client::{CliClient, ClientCall};
 use super::default_bucket;
 use super::exit::{Exit, Failure};
-use super::multipart::{self, OpenUploads, SentPart};
+use super::multipart::{OpenUploads, etag_in};
 
 /// Largest object for a single request.
 const MAX_SINGLE_PUT: u64 = 64 << 20;
@@ -137,7 +139,9 @@ impl ObjectUpload<'_> {
                 .part(self.bucket)
                 .key(self.key)
                 .query("ttl", ttl),
-            None => self.call(Method::PUT),
+            None => ClientCall::new(Method::PUT)
+                .bucket(self.bucket)
+                .key(self.key),
         };
         let call = call
             .header("x-amz-checksum-crc64nvme", checksum(&content).await?)
@@ -156,45 +160,37 @@ impl ObjectUpload<'_> {
         parts: impl stream::Stream<Item = Result<CallBody, Failure>>,
         parallel: usize,
     ) -> Result<String, Failure> {
-        let create = self
-            .call(Method::POST)
-            .query("uploads", "")
-            .header("x-amz-checksum-algorithm", "CRC64NVME")
+        let checksum = Some((Algorithm::Crc64Nvme, None));
+        let create = RemoteUpload::begin::<ClientCall>(self.bucket, self.key, checksum)
             .header("content-type", self.content_type);
         let begin = || self.uploads.begin(self.bucket, self.key, create.clone());
         let upload = self.with_bucket(begin).await?;
-        let result = self.send_parts(&upload.id, parts, parallel).await;
+        let result = self.send_parts(&upload.remote, parts, parallel).await;
         self.uploads.end(&upload, result).await
     }
 
     async fn send_parts(
         &self,
-        id: &str,
+        upload: &RemoteUpload,
         parts: impl stream::Stream<Item = Result<CallBody, Failure>>,
         parallel: usize,
     ) -> Result<String, Failure> {
         let sending = parts.enumerate().map(|(at, content)| async move {
-            let (number, content) = (at + 1, content?);
+            let content = content?;
             let sum = checksum(&content).await?;
-            let call = self
-                .call(Method::PUT)
-                .query("partNumber", &number.to_string())
-                .query("uploadId", id)
+            let call = upload
+                .part::<ClientCall>(at)
                 .header("x-amz-checksum-crc64nvme", sum.clone())
                 .content(content, Some(self.progress()));
             let (headers, _) = self.client.send(call).await?;
             Ok::<_, Failure>(SentPart {
                 etag: etag_of(&headers),
-                crc64nvme: sum,
+                checksum: Some((Algorithm::Crc64Nvme, sum)),
             })
         });
         let sent: Vec<_> = sending.buffered(parallel).try_collect().await?;
-        let complete = self.call(Method::POST).query("uploadId", id);
-        multipart::complete(self.client, self.conditions(complete), &sent).await
-    }
-
-    fn call(&self, method: Method) -> ClientCall {
-        ClientCall::new(method).bucket(self.bucket).key(self.key)
+        let complete = self.conditions(upload.complete(&sent));
+        etag_in(&self.client.send_xml(complete).await?)
     }
 
     fn conditions(&self, call: ClientCall) -> ClientCall {

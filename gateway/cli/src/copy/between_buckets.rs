@@ -11,15 +11,17 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use http::{HeaderMap, Method};
 use indicatif::ProgressBar;
 use minikv_model::auth::canonical::encode;
+use minikv_model::object::checksum::Algorithm;
 use minikv_model::object::put_plan::MAX_BODY;
 use minikv_model::object::record::ContentHeaders;
 use minikv_model::object::replica;
 use minikv_service::outbound::copy::{part_size, put};
+use minikv_service::outbound::multipart::{RemoteUpload, SentPart};
 use tokio::sync::OnceCell;
 
 use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
-use crate::multipart::{self, OpenUploads, SentPart, etag_in};
+use crate::multipart::{OpenUploads, etag_in};
 use crate::stat;
 
 const ENCRYPTION: &str = "x-amz-server-side-encryption";
@@ -58,55 +60,49 @@ impl CopyContext<'_> {
             Failure::new(Exit::Failure, "the server did not return its size and ETag")
         })?;
         let mut headers = self.encryption(&source, to.0).await?;
-        let copy = call(Method::PUT, to)
-            .header("x-amz-copy-source", call(Method::GET, from).uri())
-            .header("x-amz-copy-source-if-match", etag);
+        let with_source = |put: ClientCall| {
+            put.header("x-amz-copy-source", call(Method::GET, from).uri())
+                .header("x-amz-copy-source-if-match", etag)
+        };
         if size <= MAX_BODY {
-            etag_in(&self.client.send_xml(copy.copied(headers)).await?)?;
+            let copy = with_source(call(Method::PUT, to)).copied(headers);
+            etag_in(&self.client.send_xml(copy).await?)?;
             self.bar.inc(size);
             return Ok(size);
         }
         headers.extend(metadata(&source));
-        let mut create = call(Method::POST, to)
-            .query("uploads", "")
-            .header("x-amz-checksum-algorithm", "CRC64NVME")
-            .copied(headers);
+        let checksum = Some((Algorithm::Crc64Nvme, None));
+        let mut create = RemoteUpload::begin::<ClientCall>(to.0, to.1, checksum).copied(headers);
         if let Some(tags) = self.tags(from).await? {
             create = create.header("x-amz-tagging", tags);
         }
         let upload = self.uploads.begin(to.0, to.1, create).await?;
-        let copy = copy.query("uploadId", &upload.id);
-        let complete = call(Method::POST, to).query("uploadId", &upload.id);
-        let result = self.copy_parts(&copy, size, complete).await;
+        let result = self.copy_parts(&upload.remote, size, &with_source).await;
         self.uploads.end(&upload, result).await.map(|_| size)
     }
 
     async fn copy_parts(
         &self,
-        copy: &ClientCall,
+        upload: &RemoteUpload,
         size: u64,
-        complete: ClientCall,
+        with_source: &impl Fn(ClientCall) -> ClientCall,
     ) -> Result<String, Failure> {
-        let parts = (1_u32..)
-            .zip(ranges(size))
-            .map(|(number, range)| async move {
-                let bytes = format!("bytes={}-{}", range.start, range.end - 1);
-                let part = copy
-                    .clone()
-                    .query("partNumber", &number.to_string())
-                    .header("x-amz-copy-source-range", bytes);
-                let result = self.client.send_xml(part).await?;
-                self.bar.inc(range.end - range.start);
-                Ok::<_, Failure>(SentPart {
-                    etag: etag_in(&result)?,
-                    crc64nvme: result.text_of("ChecksumCRC64NVME").to_owned(),
-                })
-            });
+        let parts = ranges(size).enumerate().map(|(index, range)| async move {
+            let bytes = format!("bytes={}-{}", range.start, range.end - 1);
+            let part = with_source(upload.part(index)).header("x-amz-copy-source-range", bytes);
+            let result = self.client.send_xml(part).await?;
+            self.bar.inc(range.end - range.start);
+            let sum = result.text_of("ChecksumCRC64NVME").to_owned();
+            Ok::<_, Failure>(SentPart {
+                etag: etag_in(&result)?,
+                checksum: Some((Algorithm::Crc64Nvme, sum)),
+            })
+        });
         let parts: Vec<SentPart> = stream::iter(parts)
             .buffered(PARALLEL_PARTS)
             .try_collect()
             .await?;
-        multipart::complete(self.client, complete, &parts).await
+        etag_in(&self.client.send_xml(upload.complete(&parts)).await?)
     }
 
     /// The source's encryption headers, unless they would override the destination's own KMS key.

@@ -11,7 +11,6 @@ use std::ops::Range;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use http::Method;
 use minikv_model::object::checksum::Algorithm;
@@ -19,7 +18,7 @@ use minikv_model::object::complete_plan;
 use minikv_model::object::etag::{multipart_etag, unquoted};
 use minikv_model::object::import;
 use minikv_service::outbound::copy::part_size;
-use minikv_service::outbound::xml::escaped;
+use minikv_service::outbound::multipart::{RemoteUpload, SentPart};
 
 use super::headers;
 use super::transfer::{
@@ -93,8 +92,7 @@ impl ImportPartSplit {
 }
 
 struct Upload<'a> {
-    /// The upload ID at the destination.
-    id: &'a str,
+    remote: &'a RemoteUpload,
     seen: &'a SourceObjectInfo,
     cut: ImportPartSplit,
     /// Whether the ETags of the copied parts must combine to the source's ETag.
@@ -134,23 +132,15 @@ impl Transfer<'_> {
         };
 
         let import_header = self.import_header(place.version, &head)?;
-        let mut create = ClientCall::new(Method::POST)
-            .bucket(self.into)
-            .key(place.key)
-            .query("uploads", "")
+        let checksum = headers::upload_checksum(&head)
+            .and_then(|(name, kind)| Some((Algorithm::by_name(&name)?, Some(kind))));
+        let create = RemoteUpload::begin::<ClientCall>(self.into, place.key, checksum)
             .copied(self.headers(place, &head).await?);
-        if let Some((algorithm, kind)) = headers::upload_checksum(&head)
-            && Algorithm::by_name(&algorithm).is_some()
-        {
-            create = create
-                .header("x-amz-checksum-algorithm", algorithm)
-                .header("x-amz-checksum-type", kind);
-        }
         let open = self.uploads.begin(self.into, place.key, create).await?;
 
         let is_opaque = headers::has_opaque_etag(&head) || headers::has_opaque_etag(&open.headers);
         let upload = Upload {
-            id: &open.id,
+            remote: &open.remote,
             import_header,
             seen: &seen,
             cut: sizes.map_or_else(
@@ -170,8 +160,8 @@ impl Transfer<'_> {
         current: &Current,
     ) -> Result<Copied, Failure> {
         let SourceObjectInfo { etag, bytes } = upload.seen;
-        let parts = (1..).zip(upload.cut.ranges(*bytes));
-        let sending = parts.map(|(number, range)| self.part(place, upload, number, range));
+        let parts = upload.cut.ranges(*bytes).into_iter().enumerate();
+        let sending = parts.map(|(index, range)| self.part(place, upload, index, range));
         let sent: Vec<(String, u64)> = stream::iter(sending)
             .buffered(PARALLEL_PARTS)
             .try_collect()
@@ -188,21 +178,17 @@ impl Transfer<'_> {
             failure.code = Some(BAD_DIGEST.to_owned());
             return Err(failure);
         }
-        let mut list = "<CompleteMultipartUpload>".to_owned();
-        for (number, (etag, _)) in (1..).zip(&sent) {
-            list.push_str(&format!(
-                "<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag></Part>",
-                escaped(etag)
-            ));
-        }
-        list.push_str("</CompleteMultipartUpload>");
-        let complete = ClientCall::new(Method::POST)
-            .bucket(self.into)
-            .key(place.key)
-            .query("uploadId", upload.id)
-            .header(import::HEADER, &upload.import_header)
-            .header("content-type", "application/xml")
-            .content(CallBody::Bytes(Bytes::from(list)), None);
+        let parts: Vec<_> = sent
+            .into_iter()
+            .map(|(etag, _)| SentPart {
+                etag,
+                checksum: None,
+            })
+            .collect();
+        let complete = upload
+            .remote
+            .complete::<ClientCall>(&parts)
+            .header(import::HEADER, &upload.import_header);
         let answer = self.here.send_xml(conditions(complete, current)).await?;
         expect(&answer, "CompleteMultipartUploadResult")?;
         Ok(Copied::Object {
@@ -216,12 +202,12 @@ impl Transfer<'_> {
         &self,
         place: ImportedVersion<'_>,
         upload: &Upload<'_>,
-        number: u64,
+        index: usize,
         range: Range<u64>,
     ) -> Result<(String, u64), Failure> {
         let mut backoff = self.source.backoff();
         loop {
-            let mut failure = match self.try_part(place, upload, number, range.clone()).await {
+            let mut failure = match self.try_part(place, upload, index, range.clone()).await {
                 Ok(etag) => return Ok((etag, range.end - range.start)),
                 Err(failure) => failure,
             };
@@ -236,15 +222,11 @@ impl Transfer<'_> {
         &self,
         place: ImportedVersion<'_>,
         upload: &Upload<'_>,
-        number: u64,
+        index: usize,
         range: Range<u64>,
     ) -> Result<String, Failure> {
         let _permit = self.permits.acquire().await;
-        let mut put = ClientCall::new(Method::PUT)
-            .bucket(self.into)
-            .key(place.key)
-            .query("partNumber", &number.to_string())
-            .query("uploadId", upload.id);
+        let mut put: ClientCall = upload.remote.part(index);
         // An empty part cannot be expressed as a range.
         if !range.is_empty() {
             let call = self.read(Method::GET, place);
@@ -256,6 +238,7 @@ impl Transfer<'_> {
             let (head, body) = self.source.stream(call).await.map_err(at_source)?;
             let bytes = range.end - range.start;
             if length(&head) != Some(bytes) {
+                let number = index + 1;
                 let what = format!("the source did not return exactly the range of part {number}");
                 return Err(Failure::new(Exit::Failure, what));
             }
