@@ -14,6 +14,7 @@ mod boxed_handler;
 pub mod connection;
 mod connection_rejection;
 pub mod connection_slots;
+mod dual_stack;
 pub mod endpoint;
 mod forwarded;
 mod http2;

@@ -28,6 +28,8 @@ use super::connection::{self, Handler};
 use super::connection_rejection::slow_down;
 use super::connection_slots::ConnectionSlot;
 pub use super::connection_slots::ConnectionSlots;
+pub use super::dual_stack::bind;
+use super::dual_stack::unmapped;
 use super::http2;
 use super::shutdown::{Phase, Stop};
 use super::tls::{self, Tls};
@@ -38,10 +40,6 @@ const SLOT_TIMEOUT: Duration = Duration::from_secs(2);
 const SLOW_HANDSHAKE: Duration = Duration::from_secs(1);
 /// How long a rejected connection has to send its request and read the response.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
-
-pub async fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
-    TcpListener::bind(addr).await
-}
 
 /// Accepts connections until the server drains.
 pub async fn serve<H: Handler>(
@@ -92,7 +90,7 @@ async fn accept(
 ) -> (TcpStream, SocketAddr, Entry) {
     let (stream, peer) = loop {
         match listener.accept().await {
-            Ok((stream, peer)) if configure(&stream).is_ok() => break (stream, peer),
+            Ok((stream, peer)) if configure(&stream).is_ok() => break (stream, unmapped(peer)),
             // The client has already disconnected.
             Ok(_) => {}
             Err(cause) => {

@@ -59,7 +59,7 @@ const TOPICS: [Topic; 17] = [
             "minio-policy-dialect",
             "domains",
         ],
-        example: "s3-addr = \":9000\"                # all interfaces\n\
+        example: "s3-addr = \":9000\"                # IPv4 and IPv6; 0.0.0.0:9000 is IPv4 only\n\
                   http-addr = \"127.0.0.1:9001\"     # localhost only\n\
                   domains = [\"s3.example.org\"]     # photos.s3.example.org addresses bucket photos",
     },

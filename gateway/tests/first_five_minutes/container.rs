@@ -24,14 +24,11 @@ fn image_listens_on_all_interfaces_and_writes_to_its_volume() {
             row["value"].as_str().unwrap().trim_matches('"').to_owned()
         })
     };
-    assert_eq!(settings(&[]), ["/data", "0.0.0.0:9000", "0.0.0.0:9001"]);
+    assert_eq!(settings(&[]), ["/data", "[::]:9000", "[::]:9001"]);
     assert!(dockerfile.contains("\nVOLUME /data\nEXPOSE 9000 9001\n"));
     let of_minio = [
         ("MINIO_VOLUMES", "/export"),
         ("MINIO_OPTS", "--address :9100"),
     ];
-    assert_eq!(
-        settings(&of_minio),
-        ["/export", "0.0.0.0:9100", "0.0.0.0:9001"]
-    );
+    assert_eq!(settings(&of_minio), ["/export", "[::]:9100", "[::]:9001"]);
 }

@@ -15,6 +15,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::object::acl::Ownership;
 
 /// An address to listen on: `IP:PORT`, `localhost:PORT`, or `:PORT` for every interface.
+///
+/// `:PORT` is `[::]:PORT`, which accepts both IPv4 and IPv6. `0.0.0.0:PORT` accepts only IPv4.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListenAddr(pub SocketAddr);
 
@@ -31,8 +33,8 @@ impl ListenAddr {
     /// Host and port that a client on this machine can use: an unspecified address is replaced by the loopback one.
     pub fn for_clients(&self) -> String {
         let ip = match self.0.ip() {
-            IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
-            IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
+            // `::1` does not exist where IPv6 is disabled.
+            ip if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
             ip => ip,
         };
         SocketAddr::new(ip, self.0.port()).to_string()
@@ -50,7 +52,7 @@ impl FromStr for ListenAddr {
             .parse()
             .map_err(|_| format!("`{port}` is not a valid port (0 to 65535)"))?;
         let ip = match host {
-            "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+            "" => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
             "localhost" => IpAddr::V4(Ipv4Addr::LOCALHOST),
             host => host
                 .trim_start_matches('[')
@@ -256,6 +258,8 @@ mod tests {
         assert!(parsed("[::1]:9000").is_loopback());
         assert!(parsed("[::ffff:127.0.0.1]:9000").is_loopback());
         assert!(!parsed(":9000").is_loopback());
+        assert_eq!(parsed(":9000"), parsed("[::]:9000"));
+        assert_eq!(parsed(":9000").for_clients(), "127.0.0.1:9000");
         assert!(!parsed("0.0.0.0:9000").is_loopback());
         assert_eq!(parsed("0.0.0.0:9000").for_clients(), "127.0.0.1:9000");
         assert!("9000".parse::<ListenAddr>().is_err());

@@ -74,7 +74,7 @@ pub fn listen_addr(loaded: &LoadedConfig, address: &str) -> ListenAddr {
         host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     let ip = match is_loopback || address.is_empty() {
         true => configured.0.ip(),
-        false => Ipv4Addr::UNSPECIFIED.into(),
+        false => Ipv6Addr::UNSPECIFIED.into(),
     };
     let port = port.parse().unwrap_or_else(|_| configured.0.port());
     ListenAddr(SocketAddr::new(ip, port))

@@ -582,7 +582,7 @@ mod tests {
     async fn restarted_node_listens_on_its_advertised_port() {
         let dir = tempfile::tempdir().unwrap();
         let member = start(dir.path(), &ADVERTISED).await.unwrap().unwrap();
-        let wanted: SocketAddr = "0.0.0.0:9102".parse().unwrap();
+        let wanted: SocketAddr = "[::]:9102".parse().unwrap();
         assert_eq!(member.listen.0, wanted);
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let cluster = ClusterNode::start(member, Some(listener)).unwrap();

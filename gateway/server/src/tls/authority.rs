@@ -12,7 +12,7 @@
 //! * the CA signs only certificates of this server, for this machine's names and the configured ones.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -197,7 +197,14 @@ pub fn names(config: &Config) -> Vec<String> {
                     .filter(|h| is_name(h))
                     .map(str::to_owned),
             );
-            names.extend(own_address(addr).map(|ip| ip.to_string()));
+            // `[::]` also accepts IPv4.
+            let families = [addr, (Ipv4Addr::UNSPECIFIED, 0).into()];
+            names.extend(
+                families
+                    .into_iter()
+                    .filter_map(own_address)
+                    .map(|ip| ip.to_string()),
+            );
         } else {
             names.push(addr.ip().to_canonical().to_string());
         }

@@ -131,13 +131,13 @@ impl<'a> NodeList<'a> {
         self.nodes.iter().map(|node| node.drives.len()).collect()
     }
 
-    /// This server's entry, and its local addresses unless `advertise-addr` selected it.
+    /// This server's entry.
     fn find_own(
         &self,
         config: &Config,
         s3: Option<SocketAddr>,
         local_addresses: impl Fn(&str) -> Vec<IpAddr>,
-    ) -> Result<(&ListedNode, Vec<IpAddr>), ConfigError> {
+    ) -> Result<&ListedNode, ConfigError> {
         let has_port =
             |node: &&ListedNode| s3.zip(node.port).is_none_or(|(s3, port)| s3.port() == port);
         let advertised = config.advertise_addr.as_deref().and_then(split_authority);
@@ -156,7 +156,7 @@ impl<'a> NodeList<'a> {
             own.retain(|(_, addresses)| addresses.contains(&s3.ip()));
         }
         match (own.pop(), own.pop()) {
-            (Some(own), None) => Ok(own),
+            (Some((own, _)), None) => Ok(own),
             (Some((one, _)), Some((other, _))) => Err(self.error(format!(
                 "more than one of the nodes is on this machine ({}, {}); select one with --address IP:PORT",
                 other.host, one.host
@@ -182,18 +182,16 @@ impl<'a> NodeList<'a> {
             ));
         }
         let given_s3 = origins.contains_key("s3-addr").then_some(config.s3_addr.0);
-        let (own, addresses) = self.find_own(config, given_s3, local_addresses)?;
+        let own = self.find_own(config, given_s3, local_addresses)?;
         // Debian maps a machine's own name to 127.0.1.1, so only a literal address implies loopback.
         let host = own.host.trim_matches(['[', ']']);
         let literal = match host {
             "localhost" => Some(Ipv4Addr::LOCALHOST.into()),
             _ => host.parse::<IpAddr>().ok(),
         };
-        let is_ipv6 = !addresses.is_empty() && addresses.iter().all(IpAddr::is_ipv6);
         let ip = match literal {
             Some(ip) if ip.is_loopback() => ip,
-            _ if is_ipv6 => Ipv6Addr::UNSPECIFIED.into(),
-            _ => Ipv4Addr::UNSPECIFIED.into(),
+            _ => Ipv6Addr::UNSPECIFIED.into(),
         };
         let s3 = given_s3.unwrap_or(SocketAddr::new(
             ip,
@@ -301,15 +299,15 @@ mod tests {
         );
         assert_eq!(
             addresses(urls, &[]),
-            "0.0.0.0:9100 0.0.0.0:9101 0.0.0.0:9102 host2:9102 host1:9101,host2:9101"
+            "[::]:9100 [::]:9101 [::]:9102 host2:9102 host1:9101,host2:9101"
         );
         assert_eq!(
             addresses("http://host{1...2}/d", &[("http-addr", ":9002")]),
-            "0.0.0.0:9000 0.0.0.0:9002 0.0.0.0:9001 host2:9001 host1:9002,host2:9002"
+            "[::]:9000 [::]:9002 [::]:9001 host2:9001 host1:9002,host2:9002"
         );
         assert_eq!(
             addresses("http://nat{1...2}/d", &[("advertise-addr", "nat1:7000")]),
-            "0.0.0.0:9000 0.0.0.0:9001 0.0.0.0:7000 nat1:7000 nat1:9001,nat2:9001"
+            "[::]:9000 [::]:9001 [::]:7000 nat1:7000 nat1:9001,nat2:9001"
         );
     }
 
