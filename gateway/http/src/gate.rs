@@ -17,11 +17,11 @@ use minikv_model::auth::authenticate::{
 use minikv_model::auth::bearer::{self, Audience};
 use minikv_model::auth::caller::{self as auth, RequestFacts, Transport};
 use minikv_model::auth::principal::{Principal, PrincipalRole};
-use minikv_model::auth::{canonical, claim};
+use minikv_model::auth::{absent_headers, canonical, claim};
 use minikv_service::tenancy::identity::{Identities, NotConfirmed};
 use sha2::{Digest, Sha256};
 
-use crate::access_error::{AccessError, denied, refused};
+use crate::access_error::{AccessError, denied, from_signature, refused};
 use crate::bearer::Tokens;
 use crate::console_token;
 use crate::peer::{Peer, client_address, is_local, names_this_machine};
@@ -122,8 +122,10 @@ impl Gate {
         now: u64,
     ) -> auth::Caller {
         let (tls, tls_version) = Transport::of(&parts.extensions, self.tls);
+        let mut headers = parts.headers.clone();
+        absent_headers::apply_query(&mut headers, &query);
         let facts = RequestFacts {
-            headers: parts.headers.clone(),
+            headers,
             query,
             address: client_address(&parts.extensions),
             tls,
@@ -173,7 +175,7 @@ impl Gate {
                 "InvalidToken",
                 "temporary credentials are valid only for S3; sign with the access key that they were derived from".to_owned(),
             ),
-            cause => refused(&cause),
+            cause => from_signature(&cause, head),
         })?;
         match proof.payload {
             Payload::Sha256(expected) if Sha256::digest(body)[..] == expected[..] => {}

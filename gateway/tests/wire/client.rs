@@ -267,6 +267,27 @@ impl<'a> Call<'a> {
         (request, self.body)
     }
 
+    /// Presigns as the SDK for PHP does: `x-amz-*` headers are signed, and sent only in the query.
+    pub async fn send_in_url(mut self) -> Reply {
+        let names = self
+            .headers
+            .keys()
+            .filter(|name| name.as_str().starts_with("x-amz-"));
+        let moved: Vec<HeaderName> = names.cloned().collect();
+        for name in &moved {
+            let mark = if self.uri.contains('?') { '&' } else { '?' };
+            let value =
+                minikv::auth::canonical::encode(self.headers[name].to_str().unwrap(), false);
+            self.uri = format!("{}{mark}{name}={value}", self.uri);
+        }
+        let world = self.world;
+        let (mut request, body) = self.payload(Payload::Presigned(60)).build();
+        for name in moved {
+            request.headers_mut().remove(name);
+        }
+        send(world, request, body).await
+    }
+
     pub async fn send(self) -> Reply {
         let world = self.world;
         let (request, body) = self.build();

@@ -243,9 +243,11 @@ async fn request<'a>(
         || case.key.starts_with("s3:object-lock")
         || case.key.starts_with("s3:RequestObject");
     let upload = async || {
-        let created = with_headers(world.post("/bucket/new?uploads"), case)
-            .send()
-            .await;
+        let mut create = world.post("/bucket/new?uploads");
+        if case.key != "s3:if-match" {
+            create = with_headers(create, case);
+        }
+        let created = create.send().await;
         assert_eq!(created.status, 200, "{}: {}", case.key, created.text());
         format!("/bucket/new?uploadId={}", created.one("UploadId"))
     };
@@ -412,7 +414,13 @@ async fn every_key_has_its_value_on_every_operation() {
         );
     }
     let mut wrong = Vec::new();
-    for case in &cases {
+    let has_amz_header = |case: &&Case| {
+        case.headers
+            .iter()
+            .any(|(name, _)| name.starts_with("x-amz-"))
+    };
+    let in_urls = cases.iter().filter(has_amz_header).map(|case| (case, true));
+    for (case, is_in_url) in in_urls.chain(cases.iter().map(|case| (case, false))) {
         for operation in &case.operations {
             for (operator, expected) in [("StringEquals", true), ("StringNotEquals", false)] {
                 let (action, call) = request(&world, operation, case, version, &until).await;
@@ -421,12 +429,16 @@ async fn every_key_has_its_value_on_every_operation() {
                     action,
                     json!({ operator: { case.key: case.value } }),
                 );
-                let reply = call.send().await;
+                let reply = if is_in_url {
+                    call.send_in_url().await
+                } else {
+                    call.send().await
+                };
                 // DeleteObjects reports it for each key.
                 let is_denied = reply.status == 403 || reply.text().contains("<Code>AccessDenied");
                 if is_denied != expected {
                     wrong.push(format!(
-                        "{operation}, {operator} {}: {}",
+                        "{operation}, {operator} {}, in the URL: {is_in_url}: {}",
                         case.key, reply.status
                     ));
                 }
@@ -458,7 +470,7 @@ async fn header_without_an_effect_satisfies_no_condition() {
     copy.send().await.refused(403, "AccessDenied");
     let delete = world.post("/bucket?delete").with("if-match", "*").by(ALICE);
     let deleted = delete.body("<Delete><Object><Key>source</Key></Object></Delete>");
-    assert_eq!(deleted.send().await.one("Code"), "AccessDenied");
+    deleted.send().await.refused(400, "InvalidRequest");
     world.stop().await;
 }
 

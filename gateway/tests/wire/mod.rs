@@ -3,6 +3,7 @@
 //!
 //! There is one file per kind of call. `world` starts the node, and `client` signs and sends.
 
+mod absent_headers;
 mod accounts;
 mod acls;
 mod attributes;
@@ -36,6 +37,7 @@ mod rewind;
 mod sessions;
 mod settings;
 mod signatures;
+mod spellings;
 mod tagging;
 mod users;
 mod versions;

@@ -271,3 +271,15 @@ async fn version_2_can_be_disabled() {
     }
     world.stop().await;
 }
+
+/// The signature is the same for a header and a parameter, so both must have the same effect.
+#[tokio::test(flavor = "multi_thread")]
+async fn checksum_in_a_version_2_url_is_verified() {
+    let world = World::with_bucket().await;
+    let put = draft(Method::PUT, "/bucket/key").with("x-amz-checksum-crc32", "AAAAAA==");
+    put.body("x")
+        .visit(&world, &[])
+        .await
+        .refused(400, "BadDigest");
+    world.stop().await;
+}

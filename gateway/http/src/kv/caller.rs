@@ -24,7 +24,7 @@ use minikv_model::auth::authenticate::{
 use minikv_model::auth::bearer::{self, Audience};
 use minikv_model::auth::caller::{Caller, RequestFacts, SignatureInfo, Transport};
 use minikv_model::auth::principal::Principal;
-use minikv_model::auth::{access_key, basic, canonical, claim};
+use minikv_model::auth::{absent_headers, access_key, basic, canonical, claim};
 use minikv_model::object::checksum::Claims;
 use minikv_service::ops::public_owner;
 use minikv_service::tenancy::rates::RequestCost;
@@ -100,15 +100,16 @@ pub(crate) async fn admit(
         )
         .retry_after(seconds)
     })?;
+    let headers = effective_headers(&parts.headers, &query);
     let claims = Claims {
         payload: proven.payload,
-        ..claims(&parts.headers)?
+        ..claims(&headers)?
     };
     let port_has_tls =
         state.gate.speaks_tls() && parts.extensions.get::<KvPortPrincipal>().is_none();
     let (tls, tls_version) = Transport::of(&parts.extensions, port_has_tls);
     let facts = RequestFacts {
-        headers: without_secrets(&parts.headers),
+        headers,
         query,
         address: peer::client_address(&parts.extensions),
         tls,
@@ -130,8 +131,10 @@ fn cost(api: &str) -> RequestCost {
     }
 }
 
-fn without_secrets(headers: &HeaderMap) -> HeaderMap {
+/// The headers, including those in a presigned URL, without secrets.
+fn effective_headers(headers: &HeaderMap, query: &[(String, String)]) -> HeaderMap {
     let mut headers = headers.clone();
+    absent_headers::apply_query(&mut headers, query);
     headers.remove(http::header::AUTHORIZATION);
     headers.remove("x-amz-security-token");
     headers.remove(http::header::COOKIE);
@@ -278,7 +281,7 @@ async fn verify(
             identities.verify_with_sessions(check).await
         }
     };
-    proof.map_err(|cause| KvErrorResponse::of_auth(access_error::refused(&cause)))
+    proof.map_err(|cause| KvErrorResponse::of_auth(access_error::from_signature(&cause, head)))
 }
 
 #[cfg(test)]

@@ -13,11 +13,11 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName};
 use minikv_model::auth::authenticate::UNSIGNED_ALLOWED;
 use minikv_model::auth::caller::Caller;
-use minikv_model::auth::canonical;
 use minikv_model::auth::principal::PrincipalRole;
+use minikv_model::auth::{absent_headers, canonical};
 use minikv_model::object::checksum::{Algorithm, Claims};
+use minikv_model::object::client_date;
 use minikv_model::object::conditions::{EtagList, IfRange, ReadConditions};
-use minikv_model::object::dates;
 use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::nearest::nearest;
 use minikv_model::object::record::ContentHeaders;
@@ -90,9 +90,10 @@ pub fn claims(headers: &HeaderMap) -> Result<Claims, KvCallError> {
 }
 
 impl KvRequest {
-    pub fn of(parts: Parts) -> Result<KvRequest, KvCallError> {
+    pub fn of(mut parts: Parts) -> Result<KvRequest, KvCallError> {
         let query = canonical::query_pairs(parts.uri.query().unwrap_or_default());
         let query = query.map_err(|error| KvCallError::invalid(error.to_string()))?;
+        absent_headers::apply_query(&mut parts.headers, &query);
         let of_signature = |name: &str| name.to_ascii_lowercase().starts_with("x-amz-");
         let asked = KvRequest {
             path: parts.uri.path().to_owned(),
@@ -262,7 +263,7 @@ impl KvRequest {
             EtagList::parse(&text).map(Some).ok_or_else(no_tags)
         };
         let plain = |name: HeaderName| self.headers.get(name)?.to_str().ok();
-        let date = |name| plain(name).and_then(dates::parse_http_date);
+        let date = |name| plain(name).and_then(client_date::parse_seconds);
         let if_range = plain(IF_RANGE).filter(|text| !text.is_empty());
         Ok(Get {
             name: self.name()?,
@@ -368,6 +369,8 @@ mod tests {
         assert!(of("ttl=30s&ttl=40s").is_err());
         for header in ["x-amz-acl", "x-amz-tagging", "x-amz-meta-a"] {
             assert!(asked("/kv/v1/kv/a", &[(header, "x")]).is_err(), "{header}");
+            let url = format!("/kv/v1/kv/a?X-Amz-SignedHeaders={header}&{header}=x");
+            assert!(asked(&url, &[]).is_err(), "{url}");
         }
         assert!(asked("/kv/v1/kv/a", &[("x-amz-checksum-crc32", "x")]).is_ok());
     }

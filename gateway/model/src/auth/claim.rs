@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderValue};
 
 use super::signature_v4::{ALGORITHM, MAX_EXPIRES, SigningScope};
 use super::{bearer, canonical, session};
+use crate::object::client_date;
 use crate::object::dates;
 
 /// A signature and what it covers.
@@ -209,9 +210,9 @@ pub(super) fn parse_credential(text: &str) -> Option<(String, SigningScope)> {
     Some((key.to_owned(), scope))
 }
 
-/// The names must be lowercase, sorted and unique, and include `host`.
-fn check_signed_headers(names: &str) -> Result<(), &'static str> {
-    let list: Vec<&str> = names.split(';').collect();
+/// Sorts the names, as clients do to sign. They must be lowercase and unique, and include `host`.
+fn parse_signed_headers(names: &str) -> Result<String, &'static str> {
+    let mut list: Vec<&str> = names.split(';').collect();
     let plain = |name: &&str| {
         !name.is_empty()
             && name
@@ -221,13 +222,17 @@ fn check_signed_headers(names: &str) -> Result<(), &'static str> {
     if !list.iter().all(plain) {
         return Err("SignedHeaders must be lowercase names separated by semicolons.");
     }
-    if list.windows(2).any(|pair| pair[0] >= pair[1]) {
-        return Err("SignedHeaders must be sorted and contain no duplicates.");
-    }
-    if list.binary_search(&"host").is_err() {
+    if !list.contains(&"host") {
         return Err("the host header must be signed.");
     }
-    Ok(())
+    if list.is_sorted_by(|one, next| one < next) {
+        return Ok(names.to_owned());
+    }
+    list.sort_unstable();
+    if list.windows(2).any(|pair| pair[0] == pair[1]) {
+        return Err("SignedHeaders must contain no duplicates.");
+    }
+    Ok(list.join(";"))
 }
 
 fn check_signature(text: &str) -> Result<(), &'static str> {
@@ -274,7 +279,7 @@ fn from_header(text: &str, headers: &HeaderMap) -> Result<V4Claim, ClaimError> {
     let (access_key, scope) = parse_credential(credential).ok_or_else(|| {
         header_error("the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\".")
     })?;
-    check_signed_headers(signed_headers).map_err(header_error)?;
+    let signed_headers = parse_signed_headers(signed_headers).map_err(header_error)?;
     check_signature(signature).map_err(header_error)?;
     let (amz_date, signed_at) = date_of(headers)?;
     if amz_date[..8] != scope.date {
@@ -287,7 +292,7 @@ fn from_header(text: &str, headers: &HeaderMap) -> Result<V4Claim, ClaimError> {
     Ok(V4Claim {
         access_key,
         scope,
-        signed_headers: signed_headers.to_owned(),
+        signed_headers,
         signature: signature.to_owned(),
         amz_date,
         signed_at,
@@ -301,18 +306,13 @@ fn date_of(headers: &HeaderMap) -> Result<(String, u64), ClaimError> {
         let value = headers.get(name).filter(|value| !value.is_empty());
         value.and_then(|value| value.to_str().ok())
     };
-    match text("x-amz-date") {
-        Some(date) => {
-            let seconds = dates::parse_amz_date(date).ok_or(ClaimError::NoDate)?;
-            Ok((date.to_owned(), seconds))
-        }
-        None => {
-            let seconds = text("date")
-                .and_then(dates::parse_http_date)
-                .ok_or(ClaimError::NoDate)?;
-            Ok((dates::amz_date(seconds), seconds))
-        }
+    let date = text("x-amz-date").or_else(|| text("date"));
+    let date = date.ok_or(ClaimError::NoDate)?;
+    if let Some(seconds) = dates::parse_amz_date(date) {
+        return Ok((date.to_owned(), seconds));
     }
+    let seconds = client_date::parse_seconds(date).ok_or(ClaimError::NoDate)?;
+    Ok((dates::amz_date(seconds), seconds))
 }
 
 fn from_query(query: &[(String, String)]) -> Result<V4Claim, ClaimError> {
@@ -361,14 +361,15 @@ fn from_query(query: &[(String, String)]) -> Result<V4Claim, ClaimError> {
             "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires must be less than {MAX_EXPIRES} seconds"
         ))
     })?;
-    let signed_headers = one("X-Amz-SignedHeaders")?;
-    check_signed_headers(signed_headers).map_err(query_error)?;
+    // Early versions of the SDK for PHP list `Host`.
+    let names = one("X-Amz-SignedHeaders")?.to_ascii_lowercase();
+    let signed_headers = parse_signed_headers(&names).map_err(query_error)?;
     let signature = one("X-Amz-Signature")?;
     check_signature(signature).map_err(query_error)?;
     Ok(V4Claim {
         access_key,
         scope,
-        signed_headers: signed_headers.to_owned(),
+        signed_headers,
         signature: signature.to_owned(),
         amz_date: amz_date.to_owned(),
         signed_at,

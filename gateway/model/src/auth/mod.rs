@@ -6,6 +6,7 @@
 //! Always true: on the S3 port, a request without a valid signature gets no `Principal`, and every
 //! call to `ops` requires one.
 
+pub mod absent_headers;
 pub mod access_key;
 pub mod acl;
 pub mod action;

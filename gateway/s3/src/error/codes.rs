@@ -4,10 +4,11 @@ use http::header::{
     ALLOW, CACHE_CONTROL, CONTENT_RANGE, ETAG, EXPIRES, LAST_MODIFIED, RETRY_AFTER,
 };
 use http::{HeaderName, StatusCode};
-use minikv_model::auth::access_key;
-use minikv_model::auth::authenticate::{AuthError, MAX_SKEW};
+use minikv_base::steps;
+use minikv_model::auth::authenticate::{AuthError, MAX_SKEW, RequestHead};
 use minikv_model::auth::claim::ClaimError;
 use minikv_model::auth::post_policy::PostPolicyError;
+use minikv_model::auth::{absent_headers, access_key};
 use minikv_model::object::checksum::ChecksumError;
 use minikv_model::object::complete_plan::{CompleteError, MIN_PART};
 use minikv_model::object::copy_plan::CopyError;
@@ -21,8 +22,23 @@ use minikv_model::object::tags::TagError;
 use minikv_service::ops::{Marker, Missing, OpError};
 use minikv_service::store::payload::PayloadError;
 use minikv_service::tenancy::rates::RateLimited;
+use minikv_service::trace::MESSAGE;
 
 use super::WireError;
+
+impl WireError {
+    /// The error for a rejected Version 4 signature. It names signed headers that are missing.
+    pub(crate) fn from_signature(error: AuthError, head: RequestHead<'_>) -> WireError {
+        let explained = absent_headers::explain(&error, head);
+        let mut error = WireError::from(error);
+        if let Some(message) = explained {
+            // STS and MinIO's admin API do not call `render`, which records the other messages.
+            steps::note(MESSAGE, || message.clone());
+            error.message = message;
+        }
+        error
+    }
+}
 
 impl From<AuthError> for WireError {
     fn from(error: AuthError) -> WireError {

@@ -12,19 +12,21 @@
 
 mod body;
 mod parameters;
+mod spelling;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use body::{BodyPlan, MAX_UNSIGNED_XML, body_of, collect, nothing, xml_limit};
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, HOST};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method, Uri};
 use minikv_model::auth::access_key::KeyLookup;
 use minikv_model::auth::anonymous;
 use minikv_model::auth::authenticate::{ExpectedScope, Proof, RequestHead, authenticate};
 use minikv_model::auth::caller::{Caller, ClientAddress, RequestFacts, SignatureInfo, Transport};
-use minikv_model::auth::canonical;
+use minikv_model::auth::canonical::{self, BadUri};
 use minikv_model::auth::claim::{self, ClaimError, Version};
 use minikv_model::auth::signature_v2::{self, V2RequestTarget};
 use minikv_service::ops::{OpContext, public_owner};
@@ -58,7 +60,7 @@ impl Admitted {
 
 /// `v2`: whether Signature Version 2 is allowed. `now`: seconds since 1970.
 pub async fn admit(
-    parts: Parts,
+    mut parts: Parts,
     leftover: &Leftover,
     ctx: &OpContext,
     hosts: &Hosts,
@@ -67,108 +69,144 @@ pub async fn admit(
 ) -> Result<Admitted, WireError> {
     check_method(&parts.method)?;
     header_rules::check(&parts.headers)?;
-    let bad_uri = |_| WireError::bad("InvalidURI", "Couldn't parse the specified URI.");
     let mut query = canonical::query_pairs(parts.uri.query().unwrap_or("")).map_err(bad_uri)?;
     canonical::decode(parts.uri.path(), false).map_err(bad_uri)?;
-    let changes_answer = |(name, _): &(String, String)| name.starts_with("response-");
-    let is_signed = claim::version(&parts.headers, &query)?.is_some();
-    let proof = match is_signed {
-        true => verify(&parts, &query, ctx, hosts, v2, now).await?,
-        false if query.iter().any(changes_answer) => {
-            let message =
-                "Request specific response headers cannot be used for anonymous GET requests.";
-            return Err(WireError::invalid(message));
-        }
-        false => anonymous::admit(&parts.headers)?,
+    let version = claim::version(&parts.headers, &query)?;
+    let is_signed = version.is_some();
+    let proof = match version {
+        Some(Version::V2) if !v2 => return Err(ClaimError::V2TurnedOff.into()),
+        Some(version) => verify(&parts, &query, ctx, hosts, version, now).await?,
+        None => admit_anonymous(&parts.headers, &query)?,
     };
     let bucket = || Some(named(hosts, text(parts.headers.get(HOST)), parts.uri.path()).0);
     let owner = public_owner(ctx, &proof.principal, bucket).await;
     ctx.rates()
         .admit(&parts, &proof.principal, owner, cost(&parts, hosts))
         .await?;
+    let address = parts
+        .extensions
+        .get::<ClientAddress>()
+        .map(|client| client.0);
+    witness_time(ctx, address, &proof);
 
-    let address = parts.extensions.get::<ClientAddress>();
-    let address = address.map(|client| client.0);
+    normalize(&mut parts, &mut query, &proof, hosts)?;
+    // In CompleteMultipartUpload, checksum headers describe the object, not this body.
+    let of_whole = parts.method == Method::POST && has_parameter(&query, "uploadId");
+    let body = body_of(&parts.headers, &proof, of_whole)?;
+    strip(&mut parts.headers);
+    let (payload, xml) = if carries_object(&parts, &query, hosts)? {
+        (Some(stream(body, leftover)?), Bytes::new())
+    } else {
+        let limit = if is_signed {
+            xml_limit(&parts.method, &query)
+        } else {
+            MAX_UNSIGNED_XML
+        };
+        (None, collect(body, leftover, limit).await?)
+    };
+
+    let (tls, tls_version) = Transport::of(&parts.extensions, hosts.scheme() == "https");
+    let facts = RequestFacts {
+        headers: parts.headers,
+        query,
+        address,
+        tls,
+        tls_version,
+        region: ctx.region_name(),
+        now,
+        signature: is_signed.then(|| signature_info(&proof)),
+    };
+    let mut request = request_for_s3s(parts.method, parts.uri, &facts, xml.clone(), of_whole);
+    let mut call = S3Call::new(Caller::new(proof.principal, facts), hosts.scheme(), payload);
+    if of_whole {
+        let host = call.header("host").unwrap_or_default();
+        call.bucket_in_host = hosts.bucket(host).is_some();
+    }
+    let call = Arc::new(call.with_document(xml));
+    request.extensions_mut().insert(call.clone());
+    Ok(Admitted { call, request })
+}
+
+fn bad_uri(_: BadUri) -> WireError {
+    WireError::bad("InvalidURI", "Couldn't parse the specified URI.")
+}
+
+fn has_parameter(query: &[(String, String)], wanted: &str) -> bool {
+    query.iter().any(|(name, _)| name == wanted)
+}
+
+fn admit_anonymous(headers: &HeaderMap, query: &[(String, String)]) -> Result<Proof, WireError> {
+    if query.iter().any(|(name, _)| name.starts_with("response-")) {
+        let message =
+            "Request specific response headers cannot be used for anonymous GET requests.";
+        return Err(WireError::invalid(message));
+    }
+    Ok(anonymous::admit(headers)?)
+}
+
+/// Reports the client's time to the trusted clock. A presigned URL can be days old.
+fn witness_time(ctx: &OpContext, address: Option<IpAddr>, proof: &Proof) {
     if let (Some(client), Some(signed_at), false) = (address, proof.signed_at, proof.presigned) {
         ctx.outbound()
             .kv()
             .clock()
             .witness_request(client, signed_at.saturating_mul(1_000));
     }
-    let (tls, tls_version) = Transport::of(&parts.extensions, hosts.scheme() == "https");
-    let Parts {
-        method,
-        mut uri,
-        mut headers,
-        ..
-    } = parts;
-    header_rules::join(&mut headers);
+}
+
+/// Rewrites the verified headers and query into the one form that policies and operations see.
+fn normalize(
+    parts: &mut Parts,
+    query: &mut Vec<(String, String)>,
+    proof: &Proof,
+    hosts: &Hosts,
+) -> Result<(), WireError> {
+    header_rules::join(&mut parts.headers);
     let sent = query.len();
     if proof.presigned {
-        parameters::take_out_signature(&mut query, &mut headers, proof.version)?;
+        parameters::take_out_signature(query, &mut parts.headers, proof.version)?;
     }
     if proof.version == Version::V2 {
-        parameters::drop_unsigned(&mut query);
+        parameters::drop_unsigned(query);
     }
-    let sent_empty = parameters::empty_listing_keys(&query);
-    inputs::settle(&mut headers, &mut query)?;
-    if query.len() != sent {
-        uri = parameters::rebuild(&uri, &query)?;
+    let respelled = spelling::normalize(parts, query, hosts);
+    let sent_empty = parameters::empty_listing_keys(query);
+    inputs::settle(&mut parts.headers, query)?;
+    if respelled || query.len() != sent {
+        parts.uri = parameters::rebuild(&parts.uri, query)?;
         query.extend(sent_empty);
     }
-    header_rules::check_supported(&headers)?;
-    // In CompleteMultipartUpload, these headers describe the object, not this body.
-    let of_whole = method == Method::POST && query.iter().any(|(name, _)| name == "uploadId");
-    let body = body_of(&headers, &proof, of_whole)?;
-    let mut seen = seen_by_s3s(&headers);
-    if query.iter().any(|(name, _)| name == "attributes") {
-        // s3s needs some value. The real one is in `S3Call`.
-        seen.insert("x-amz-object-attributes", HeaderValue::from_static("ETag"));
-    }
-    strip(&mut headers);
-    let to_object = method == Method::PUT && {
-        let path = canonical::decode(uri.path(), false).map_err(bad_uri)?;
-        place(hosts, headers.get(HOST), &path) == ResourceLevel::Object
-    };
-    let carries_object =
-        to_object && route::carries_object(&query) && !headers.contains_key("x-amz-copy-source");
-    let BodyPlan {
-        len,
-        decoder,
-        claims,
-    } = body;
-    let (payload, xml) = if carries_object {
-        let payload = match leftover.take_body() {
-            Some(client) => Payload::new(
-                RequestBody::new(client, len, decoder, leftover.clone()),
-                len,
-                claims,
-            ),
-            None => nothing(len, decoder, claims)?,
-        };
-        (Some(payload), Bytes::new())
-    } else {
-        let limit = match is_signed {
-            true => xml_limit(&method, &query),
-            false => MAX_UNSIGNED_XML,
-        };
-        (
-            None,
-            collect(
-                BodyPlan {
-                    len,
-                    decoder,
-                    claims,
-                },
-                leftover,
-                limit,
-            )
-            .await?,
-        )
-    };
+    header_rules::check_supported(&parts.headers)
+}
 
-    let is_encryption = !xml.is_empty() && query.iter().any(|(name, _)| name == "encryption");
-    let signature = is_signed.then_some(SignatureInfo {
+/// Whether the body is object data rather than a document.
+fn carries_object(
+    parts: &Parts,
+    query: &[(String, String)],
+    hosts: &Hosts,
+) -> Result<bool, WireError> {
+    if parts.method != Method::PUT {
+        return Ok(false);
+    }
+    let path = canonical::decode(parts.uri.path(), false).map_err(bad_uri)?;
+    Ok(
+        place(hosts, parts.headers.get(HOST), &path) == ResourceLevel::Object
+            && route::carries_object(query)
+            && !parts.headers.contains_key("x-amz-copy-source"),
+    )
+}
+
+/// Object data, which is read only after the request is authorized.
+fn stream(plan: BodyPlan, leftover: &Leftover) -> Result<Payload, WireError> {
+    let Some(client) = leftover.take_body() else {
+        return nothing(plan.len, plan.decoder, plan.claims);
+    };
+    let body = RequestBody::new(client, plan.len, plan.decoder, leftover.clone());
+    Ok(Payload::new(body, plan.len, plan.claims))
+}
+
+fn signature_info(proof: &Proof) -> SignatureInfo {
+    SignatureInfo {
         version: proof.version,
         kind: if proof.presigned {
             "REST-QUERY-STRING"
@@ -176,42 +214,37 @@ pub async fn admit(
             "REST-HEADER"
         },
         signed_at: proof.signed_at,
-    });
-    let facts = RequestFacts {
-        headers,
-        query,
-        address,
-        tls,
-        tls_version,
-        region: ctx.region_name(),
-        now,
-        signature,
-    };
-    let mut call = S3Call::new(Caller::new(proof.principal, facts), hosts.scheme(), payload);
-    if of_whole {
-        let host = call.header("host").unwrap_or_default();
-        call.bucket_in_host = hosts.bucket(host).is_some();
     }
-    let call = Arc::new(call.with_document(xml.clone()));
-    let mut request = http::Request::new(s3s::Body::empty());
-    *request.method_mut() = method;
-    *request.uri_mut() = uri;
-    *request.headers_mut() = seen;
-    let xml = if of_whole {
+}
+
+fn request_for_s3s(
+    method: Method,
+    uri: Uri,
+    facts: &RequestFacts,
+    xml: Bytes,
+    is_part_list: bool,
+) -> s3s::HttpRequest {
+    let mut seen = seen_by_s3s(&facts.headers);
+    if has_parameter(&facts.query, "attributes") {
+        // s3s needs some value. The real one is in `S3Call`.
+        seen.insert("x-amz-object-attributes", HeaderValue::from_static("ETag"));
+    }
+    let xml = if is_part_list {
         part_list::stand_in(xml)
-    } else if is_encryption {
+    } else if !xml.is_empty() && has_parameter(&facts.query, "encryption") {
         bucket_encryption::for_s3s(&xml)
     } else {
         xml
     };
+    let mut request = http::Request::new(s3s::Body::empty());
     if !xml.is_empty() {
-        request
-            .headers_mut()
-            .insert(CONTENT_LENGTH, HeaderValue::from(xml.len()));
+        seen.insert(CONTENT_LENGTH, HeaderValue::from(xml.len()));
         *request.body_mut() = s3s::Body::from(xml);
     }
-    request.extensions_mut().insert(call.clone());
-    Ok(Admitted { call, request })
+    *request.method_mut() = method;
+    *request.uri_mut() = uri;
+    *request.headers_mut() = seen;
+    request
 }
 
 /// Listings and DeleteObjects are the expensive requests to a bucket.
@@ -231,7 +264,7 @@ async fn verify(
     query: &[(String, String)],
     ctx: &OpContext,
     hosts: &Hosts,
-    v2: bool,
+    version: Version,
     now: u64,
 ) -> Result<Proof, WireError> {
     let head = RequestHead {
@@ -240,10 +273,7 @@ async fn verify(
         query,
         headers: &parts.headers,
     };
-    if claim::version(&parts.headers, query)? == Some(Version::V2) {
-        if !v2 {
-            return Err(ClaimError::V2TurnedOff.into());
-        }
+    if version == Version::V2 {
         parameters::refuse_unsigned(query)?;
         let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
         let bucket = host.and_then(|host| hosts.bucket(host));
@@ -259,7 +289,10 @@ async fn verify(
         region: ctx.required_region(),
     };
     let check = |keys: &dyn KeyLookup| authenticate(head, keys, expected, now);
-    Ok(ctx.identities().verify_with_sessions(check).await?)
+    ctx.identities()
+        .verify_with_sessions(check)
+        .await
+        .map_err(|error| WireError::from_signature(error, head))
 }
 
 fn check_method(method: &Method) -> Result<(), WireError> {

@@ -4,12 +4,13 @@
 //! Always true: Signature Version 2 signs only some parameters, and no unsigned parameter can
 //! change the operation.
 
-use http::{HeaderMap, HeaderName, HeaderValue, Uri};
-use minikv_model::auth::canonical;
+use http::{HeaderMap, Uri};
 use minikv_model::auth::claim::Version;
 use minikv_model::auth::signature_v2;
+use minikv_model::auth::{absent_headers, canonical};
 
 use crate::error::WireError;
+use crate::header_rules;
 use crate::inputs::{self, Empty};
 
 /// Whether a parameter affects only the presentation of the response.
@@ -39,24 +40,25 @@ pub fn drop_unsigned(query: &mut Vec<(String, String)>) {
 }
 
 /// Removes the signature from the query of a presigned URL, and converts parameters that are signed
-/// like headers into headers: `x-amz-*`, and with Version 2 also `content-type` and `content-md5`.
+/// like headers into headers: `x-amz-*`, those that Version 4 lists as signed headers, and with
+/// Version 2 `content-type` and `content-md5`.
 ///
-/// Drops checksums, because SDKs put the checksum of an empty body into presigned upload URLs
-/// (aws-sdk-js-v3 #6994) and S3 ignores it.
+/// Drops checksums that Version 4 does not list, because SDKs put the checksum of an empty body
+/// into presigned upload URLs (aws-sdk-js-v3 #6994) and S3 ignores it.
 pub fn take_out_signature(
     query: &mut Vec<(String, String)>,
     headers: &mut HeaderMap,
     version: Version,
 ) -> Result<(), WireError> {
-    const SIGNATURE: [&str; 7] = [
+    const SIGNATURE: [&str; 6] = [
         "x-amz-algorithm",
         "x-amz-credential",
         "x-amz-date",
         "x-amz-expires",
         "x-amz-signedheaders",
         "x-amz-signature",
-        "x-amz-content-sha256",
     ];
+    absent_headers::apply_query(headers, query);
     let mut kept = Vec::with_capacity(query.len());
     for (name, value) in query.drain(..) {
         let lower = name.to_ascii_lowercase();
@@ -71,15 +73,14 @@ pub fn take_out_signature(
             continue;
         }
         if SIGNATURE.contains(&lower.as_str())
-            || lower.starts_with("x-amz-checksum-")
+            || !is_v2 && lower.starts_with("x-amz-checksum-")
             || lower == "x-amz-sdk-checksum-algorithm"
         {
             continue;
         }
         let invalid =
             || WireError::invalid(format!("The query parameter {name} is not a valid header."));
-        let header = HeaderName::try_from(lower).map_err(|_| invalid())?;
-        let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
+        let (header, value) = absent_headers::as_header(&lower, &value).ok_or_else(invalid)?;
         if headers.get(&header).is_some_and(|there| *there != value) {
             return Err(WireError::invalid(format!(
                 "{header} was sent as a header and as a query parameter, and they differ."
@@ -88,7 +89,9 @@ pub fn take_out_signature(
         headers.insert(header, value);
     }
     *query = kept;
-    Ok(())
+    // A long token must not count against the size limit.
+    headers.remove("x-amz-security-token");
+    header_rules::check(headers)
 }
 
 /// An empty `prefix` or `delimiter` does not affect a listing, but policies can match it:
@@ -114,8 +117,9 @@ pub fn rebuild(uri: &Uri, query: &[(String, String)]) -> Result<Uri, WireError> 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use http::HeaderValue;
+
     use super::*;
-    use crate::header_rules;
 
     fn pairs(query: &str) -> Vec<(String, String)> {
         canonical::query_pairs(query).unwrap()

@@ -58,7 +58,11 @@ pub async fn verified(
         let key = key.ok_or_else(|| AuthError::UnknownKey(access_key.to_string()))?;
         Ok((proof, key))
     };
-    let (proof, key) = ctx.identities().verify(check).await?;
+    let (proof, key) = ctx
+        .identities()
+        .verify(check)
+        .await
+        .map_err(|error| WireError::from_signature(error, head))?;
     ctx.rates().take(&proof.principal)?;
     let body = match leftover.take_body() {
         Some(client) => {

@@ -192,7 +192,10 @@ async fn verify(
     let identities = ctx.identities();
     let check =
         |keys: &dyn KeyLookup| authenticate_with_body(head, &request.body, keys, expected, now);
-    let who = identities.verify_with_sessions(check).await?;
+    let who = identities
+        .verify_with_sessions(check)
+        .await
+        .map_err(|error| WireError::from_signature(error, head))?;
     let who = identities.confirm_now(&who).await;
     let who = who.map_err(AuthError::from)?;
     ctx.rates().take(&who)?;

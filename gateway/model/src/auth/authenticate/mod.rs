@@ -142,6 +142,9 @@ pub enum AuthError {
 }
 
 /// Verifies a request's Version 4 signature. `now` is in seconds since 1970.
+///
+/// A presigned URL can have a signed header only as a query parameter. The caller must then apply
+/// that parameter as the header.
 pub fn authenticate(
     head: RequestHead<'_>,
     keys: &dyn KeyLookup,

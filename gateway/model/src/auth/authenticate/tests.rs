@@ -381,3 +381,104 @@ fn a_path_may_be_signed_as_it_was_sent() {
     request.sign_again("/bucket/a$b@c", "");
     assert!(request.check_at(NOW).is_ok());
 }
+
+impl Request {
+    /// Replaces a part of the list of signed headers, and signs again.
+    fn listing(mut self, from: &str, to: &str) -> Request {
+        let old = self.headers.remove("authorization").unwrap();
+        self = self.with("authorization", &old.to_str().unwrap().replace(from, to));
+        self.sign_again("/bucket/a%20key", "partNumber=1&uploadId=x");
+        self
+    }
+
+    fn without(mut self, name: &str) -> Request {
+        self.headers.remove(name);
+        self
+    }
+}
+
+#[test]
+fn only_signed_headers_without_an_effect_may_be_dropped() {
+    for (name, value, is_accepted) in [
+        ("content-length", "0", true),
+        ("expect", "100-continue", true),
+        ("transfer-encoding", "chunked", true),
+        ("accept-encoding", "identity", true),
+        ("content-type", "", true),
+        ("content-length", "1", false),
+        ("content-type", "text/plain", false),
+        ("if-none-match", "*", false),
+        ("range", "bytes=0-0", false),
+        ("x-amz-meta-empty", "", false),
+    ] {
+        let request = put()
+            .signed()
+            .with(name, value)
+            .listing("=host", &format!("={name};host"));
+        assert!(request.check_at(NOW).is_ok(), "{name}");
+        assert_eq!(
+            request.without(name).check_at(NOW).is_ok(),
+            is_accepted,
+            "{name}: {value}"
+        );
+    }
+}
+
+#[test]
+fn dropped_length_of_zero_admits_no_body() {
+    let dropped = |payload| {
+        put()
+            .with("content-length", "0")
+            .sign_as(SIGNER, payload, NOW)
+            .without("content-length")
+    };
+    let proof = dropped(UNSIGNED_PAYLOAD).check_at(NOW).unwrap();
+    assert!(matches!(proof.payload, Payload::Sha256(hash) if hex(&hash) == EMPTY_SHA256));
+    for request in [
+        dropped(UNSIGNED_PAYLOAD).with("transfer-encoding", "chunked"),
+        dropped(UNSIGNED_PAYLOAD).with("content-length", "1"),
+        dropped(STREAMING_UNSIGNED_TRAILER),
+    ] {
+        assert_eq!(request.refusal(), AuthError::Signature);
+    }
+}
+
+#[test]
+fn unlisted_payload_hash_is_still_signed() {
+    const NAME: &str = "x-amz-content-sha256";
+    let unlisted = || put().signed().listing(";x-amz-content-sha256", "");
+    assert!(matches!(
+        unlisted().check_at(NOW).unwrap().payload,
+        Payload::Sha256(_)
+    ));
+    let replaced = unlisted().without(NAME).with(NAME, UNSIGNED_PAYLOAD);
+    assert_eq!(replaced.refusal(), AuthError::Signature);
+    let repeated = unlisted().with(NAME, UNSIGNED_PAYLOAD);
+    assert_eq!(repeated.refusal(), AuthError::NotSigned(vec![NAME.into()]));
+    let url = |word| put().presigned(60, NOW).with(NAME, word);
+    assert!(url(UNSIGNED_PAYLOAD).check_at(NOW).is_ok());
+    assert_eq!(url(EMPTY_SHA256).refusal(), AuthError::Signature);
+}
+
+#[test]
+fn only_an_unambiguous_presigned_parameter_replaces_a_header() {
+    for (name, query, is_accepted) in [
+        ("x-amz-meta-a", "x-amz-meta-a=1", true),
+        ("x-amz-meta-a", "X-Amz-Meta-A=1&x-amz-meta-a=1", true),
+        ("cache-control", "Cache-Control=1", true),
+        ("x-amz-meta-a", "x-amz-meta-a=2", false),
+        ("x-amz-meta-a", "X-Amz-Meta-A=2&x-amz-meta-a=1", false),
+        ("x-amz-meta-a", "x-amz-meta-a=1%0A", false),
+        ("x-amz-account-id", "x-amz-account-id=1", false),
+        ("content-length", "content-length=1", false),
+        ("if-match", "if-match=1", false),
+    ] {
+        let request = || Request::new(Method::PUT, &format!("/bucket/key?{query}")).with(name, "1");
+        let url = request().presigned(60, NOW).without(name);
+        assert_eq!(url.check_at(NOW).is_ok(), is_accepted, "{query}");
+        assert_eq!(
+            request().signed().without(name).refusal(),
+            AuthError::Signature
+        );
+    }
+}

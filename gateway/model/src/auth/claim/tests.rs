@@ -70,7 +70,7 @@ fn malformed_header_is_rejected() {
         ("20261122/", "20261123/"),
         ("20261122/", "2026112/"),
         ("host;x-amz-date", "x-amz-date"),
-        ("host;x-amz-date", "x-amz-date;host"),
+        ("host;x-amz-date", "host;x-amz-date;host"),
         ("host;x-amz-date", "host;host"),
         ("host;x-amz-date", "Host;x-amz-date"),
         ("host;x-amz-date", "host;"),
@@ -195,4 +195,13 @@ fn presigned_url_with_a_missing_or_repeated_part_is_rejected() {
 #[test]
 fn request_without_credentials_is_anonymous() {
     assert_eq!(read_query("list-type=2"), Ok(None));
+}
+
+#[test]
+fn signed_headers_may_be_listed_in_any_order() {
+    let unsorted = good().replace("host;x-amz-date", "x-amz-date;host");
+    assert_eq!(read(&header(&unsorted), &[]), read(&header(&good()), &[]));
+    let query = good_query().replace("=host", "=x-amz-meta-b%3BHost%3Bx-amz-meta-a");
+    let claim = read_query(&query).unwrap().unwrap();
+    assert_eq!(claim.signed_headers, "host;x-amz-meta-a;x-amz-meta-b");
 }

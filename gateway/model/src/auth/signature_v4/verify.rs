@@ -4,15 +4,18 @@
 //! * a `Proof` is returned only for a valid signature;
 //! * every `x-amz-*` header is signed, except a few that have no effect, so an added header cannot
 //!   turn a signed PUT into a copy;
-//! * the header that says how the body is verified is also signed, and an unknown value is
-//!   rejected.
+//! * the value that says how the body is verified is also signed, and an unknown one is rejected.
+//!
+//! Elsewhere: signed headers that did not arrive (`absent_headers`).
 
 use http::HeaderMap;
+use http::header::CONTENT_LENGTH;
 
 use super::{
-    ChunkSigner, STREAMING_SIGNED, STREAMING_SIGNED_TRAILER, STREAMING_UNSIGNED_TRAILER,
-    SigningScope, UNSIGNED_PAYLOAD,
+    ChunkSigner, EMPTY_SHA256, STREAMING_SIGNED, STREAMING_SIGNED_TRAILER,
+    STREAMING_UNSIGNED_TRAILER, SigningKey, SigningScope, UNSIGNED_PAYLOAD, V4Signature,
 };
+use crate::auth::absent_headers;
 use crate::auth::access_key::{self, KeyLookup};
 use crate::auth::authenticate::{
     AuthError, ExpectedScope, MAX_SKEW, Payload, Proof, RequestHead, UNSIGNED_ALLOWED,
@@ -41,46 +44,21 @@ pub(in crate::auth) fn verify(
     let key = access_key::find(keys, &claim.access_key, token)?;
     let signing_key = key.signing_key(&claim.scope);
 
-    let query = canonical::query(head.query, "X-Amz-Signature");
-    let sign = |path: &str, query: &str, keeps_tabs: bool| {
-        let request = CanonicalRequest {
-            method: head.method,
-            path,
-            query,
-            headers: head.headers,
-            signed_headers: &claim.signed_headers,
-            payload: payload_word,
-            keeps_tabs,
-        };
-        let signature = signing_key.sign_request(&claim.amz_date, &claim.scope, &request.hash()?);
-        signature.matches(&claim.signature).then_some(signature)
+    let matching =
+        |head: RequestHead<'_>| matching_signature(head, &claim, &signing_key, payload_word);
+    let (signature, is_length_assumed) = match matching(head) {
+        Some(signature) => (signature, false),
+        None => {
+            let headers = &absent_headers::restore(head, &claim.signed_headers)
+                .ok_or(AuthError::Signature)?;
+            (
+                matching(RequestHead { headers, ..head }).ok_or(AuthError::Signature)?,
+                headers.get(CONTENT_LENGTH) != head.headers.get(CONTENT_LENGTH),
+            )
+        }
     };
-    // Some clients sign the path as they send it, others its canonical form. Both name the same resource.
-    let path = canonical::path(head.path).map_err(|_| AuthError::Signature)?;
-    let sign_paths = |keeps_tabs| {
-        sign(&path, &query, keeps_tabs).or_else(|| {
-            let as_sent = head.path != path;
-            as_sent
-                .then(|| sign(head.path, &query, keeps_tabs))
-                .flatten()
-        })
-    };
-    let sign_as_go = || {
-        let by_name = canonical::query_by_name(head.query, "X-Amz-Signature");
-        let differs = by_name != query;
-        differs.then(|| sign(&path, &by_name, false)).flatten()
-    };
-    let has_tabs = || {
-        head.headers
-            .values()
-            .any(|value| value.as_bytes().contains(&b'\t'))
-    };
-    let signature = sign_paths(false)
-        .or_else(|| has_tabs().then(|| sign_paths(true)).flatten())
-        .or_else(sign_as_go)
-        .ok_or(AuthError::Signature)?;
 
-    let not_signed = unsigned_headers(head.headers, &claim.signed_headers);
+    let not_signed = unsigned_headers(head.headers, &claim.signed_headers, payload_word);
     if !not_signed.is_empty() {
         return Err(AuthError::NotSigned(not_signed));
     }
@@ -94,7 +72,16 @@ pub(in crate::auth) fn verify(
         trailer,
     };
     let presigned = claim.expires.is_some();
-    let payload = match payload_word {
+    // In HTTP/2, a request without a length can still have a body.
+    let body_word = if is_length_assumed {
+        EMPTY_SHA256
+    } else {
+        payload_word
+    };
+    if is_length_assumed && ![UNSIGNED_PAYLOAD, EMPTY_SHA256].contains(&payload_word) {
+        return Err(AuthError::Signature);
+    }
+    let payload = match body_word {
         UNSIGNED_PAYLOAD => Payload::Unsigned,
         word if presigned && word.starts_with("STREAMING-") => {
             return Err(AuthError::PayloadUnsupported(word.to_owned()));
@@ -114,6 +101,52 @@ pub(in crate::auth) fn verify(
         presigned,
         signed_at: Some(claim.signed_at),
     })
+}
+
+/// The claimed signature, if it matches the request in any form that clients sign.
+fn matching_signature(
+    head: RequestHead<'_>,
+    claim: &V4Claim,
+    signing_key: &SigningKey,
+    payload_word: &str,
+) -> Option<V4Signature> {
+    let query = canonical::query(head.query, "X-Amz-Signature");
+    let sign = |path: &str, query: &str, keeps_tabs: bool| {
+        let request = CanonicalRequest {
+            method: head.method,
+            path,
+            query,
+            headers: head.headers,
+            signed_headers: &claim.signed_headers,
+            payload: payload_word,
+            keeps_tabs,
+        };
+        let signature = signing_key.sign_request(&claim.amz_date, &claim.scope, &request.hash()?);
+        signature.matches(&claim.signature).then_some(signature)
+    };
+    // Some clients sign the path as they send it, others its canonical form. Both name the same resource.
+    let path = canonical::path(head.path).ok()?;
+    let sign_paths = |keeps_tabs| {
+        sign(&path, &query, keeps_tabs).or_else(|| {
+            let as_sent = head.path != path;
+            as_sent
+                .then(|| sign(head.path, &query, keeps_tabs))
+                .flatten()
+        })
+    };
+    let sign_as_go = || {
+        let by_name = canonical::query_by_name(head.query, "X-Amz-Signature");
+        let differs = by_name != query;
+        differs.then(|| sign(&path, &by_name, false)).flatten()
+    };
+    let has_tabs = || {
+        head.headers
+            .values()
+            .any(|value| value.as_bytes().contains(&b'\t'))
+    };
+    sign_paths(false)
+        .or_else(|| has_tabs().then(|| sign_paths(true)).flatten())
+        .or_else(sign_as_go)
 }
 
 fn check_time(claim: &V4Claim, now: u64) -> Result<(), AuthError> {
@@ -182,15 +215,18 @@ fn payload_word<'a>(head: RequestHead<'a>, claim: &V4Claim) -> Result<&'a str, A
         .unwrap_or(UNSIGNED_PAYLOAD))
 }
 
-fn unsigned_headers(headers: &HeaderMap, signed: &str) -> Vec<String> {
-    let empty_token = |name: &str| {
-        name == "x-amz-security-token" && headers.get(name).is_some_and(|v| v.is_empty())
+fn unsigned_headers(headers: &HeaderMap, signed: &str, payload_word: &str) -> Vec<String> {
+    let is_only = |name: &str, value: &str| headers.get_all(name).iter().all(|sent| sent == value);
+    let may_be_unlisted = |name: &str| match name {
+        "x-amz-security-token" => is_only(name, ""),
+        // The last line of the canonical request covers it.
+        "x-amz-content-sha256" => is_only(name, payload_word),
+        _ => UNSIGNED_ALLOWED.contains(&name),
     };
     let names = headers.keys().map(|name| name.as_str());
-    let amz = names.filter(|name| {
-        name.starts_with("x-amz-") && !UNSIGNED_ALLOWED.contains(name) && !empty_token(name)
-    });
-    amz.filter(|name| !signed.split(';').any(|s| s == *name))
+    names
+        .filter(|name| name.starts_with("x-amz-") && !signed.split(';').any(|s| s == *name))
+        .filter(|name| !may_be_unlisted(name))
         .map(str::to_owned)
         .collect()
 }
