@@ -2,7 +2,7 @@
 # Installs pinned versions of third-party clients into a separate directory (default: ~/.cache/minikv-compat).
 #
 #   compat-tests/install.sh          the default set: aws CLI, boto3, rclone, mc, gRPC and prometheus_client for Python
-#   compat-tests/install.sh --full   also Schemathesis for openapi/, s3cmd, s5cmd, restic, for Node @aws-sdk/client-s3 and minio, for Rust
+#   compat-tests/install.sh --full   also Schemathesis for openapi/, s3cmd, s5cmd, restic, the AWS SDKs for Java and Node, minio-js, for Rust
 #                                    aws-sdk-s3, object_store and opendal, Debian's aws CLI 2 (alongside the pinned one), and
 #                                    applications: Django with django-storages, chDB, a tus server, a container registry, aptly, and a MinIO server to migrate from
 #
@@ -56,16 +56,23 @@ if [ "$full" = --full ]; then
   $pip "s3cmd==2.4.0" "s5cmd==0.3.3" \
     || $pip s3cmd s5cmd \
     || echo "install: pip could not install s3cmd and s5cmd" >&2
-  $pip "django==5.2.20" "django-storages==1.14.6" "chdb==4.5.1" \
-    || $pip django django-storages chdb \
-    || echo "install: pip could not install Django, django-storages and chDB" >&2
+  $pip "django==5.2.20" "django-storages==1.14.6" "chdb==4.5.1" "tensorstore==0.1.87" \
+    || $pip django django-storages chdb tensorstore \
+    || echo "install: pip could not install Django, django-storages, chDB and TensorStore" >&2
   go_build restic github.com/restic/restic v0.17.3 ./cmd/restic
   go_install registry github.com/distribution/distribution/v3/cmd/registry@v3.0.0
   if command -v npm >/dev/null 2>&1; then
-    npm install --silent --no-audit --no-fund --prefix "$cache/node" "@aws-sdk/client-s3@3" "@aws-sdk/s3-request-presigner@3" "@aws-sdk/lib-storage@3" "minio@8" "@tus/server@2" "@tus/s3-store@2" \
+    npm install --silent --no-audit --no-fund --prefix "$cache/node" "@aws-sdk/client-s3@3" "@aws-sdk/s3-request-presigner@3" "@aws-sdk/lib-storage@3" "aws-sdk@2" "minio@8" "@tus/server@2" "@tus/s3-store@2" \
       || echo "install: npm could not install @aws-sdk/client-s3, minio and the tus server" >&2
   else
     echo "install: npm is not installed; skipping @aws-sdk/client-s3, minio-js and tus" >&2
+  fi
+  if ! cmp -s "$here/clients/aws-sdk-java/pom.xml" "$cache/java/pom.xml"; then
+    rm -rf "$cache/java"
+    { command -v mvn && command -v javac; } >/dev/null || apt-get install -qqy --no-install-recommends maven default-jdk-headless >/dev/null
+    mvn -q -B -f "$here/clients/aws-sdk-java/pom.xml" dependency:copy-dependencies "-DoutputDirectory=$cache/java" \
+      && cp "$here/clients/aws-sdk-java/pom.xml" "$cache/java" \
+      || echo "install: Maven could not install the AWS SDK for Java" >&2
   fi
   if command -v cargo >/dev/null 2>&1; then
     cargo build --quiet --locked --manifest-path "$here/clients/rust/Cargo.toml" --target-dir "$cache/rust" \

@@ -10,8 +10,9 @@
 #                                     so that no process hosts every group. Also fails if a background job does
 #   compat-tests/run.sh --user [CLIENT...]   run as an ordinary user instead of root. The user has its own tenant and the policy
 #                                     `readwrite`. No client needs root: only the commands that create users, set quotas or run the server do
+#   compat-tests/run.sh --proxy NAME [CLIENT...]   through nginx, traefik, caddy or haproxy, which terminates TLS as in docs/proxies.md
 #
-# A CLIENT is a directory in clients/, or one of s3_api/signatures, migration/from-minio and replication/to-minio, without its parent.
+# A CLIENT is a directory in clients/, or one of s3_api/signatures, network/signed-headers, migration/from-minio and replication/to-minio, without its parent.
 # Runs over both http and https (with --tls auto), unless SCHEME=http or SCHEME=https is set.
 # MINIKV_BIN is the server binary. Prints one line per check, then "N passed, N failed, N skipped".
 # A missing client is reported as "skipped: not installed" and is never substituted; compat-tests/install.sh
@@ -25,17 +26,19 @@ bin=${MINIKV_BIN:-${CARGO_TARGET_DIR:-$here/../target}/release/minikv}
 bin=$(realpath "$bin")
 export MINIKV_BIN=$bin
 full=no cluster=no five=no user=no
+export PROXY=""
 if [ "${1:-}" = --user ]; then user=yes; shift; fi
 case ${1:-} in
   --full) full=yes; shift ;;
   --five-nodes) five=yes SCHEME=http; shift ;;
+  --proxy) PROXY=$2 SCHEME=https; shift 2 ;;
   --cluster) cluster=yes SCHEME=http; shift ;;
 esac
 clients=("$@")
 if [ ${#clients[@]} -eq 0 ]; then
   clients=(aws-cli boto3 rclone mc grpcio)
-  [ $full = no ] || clients+=(aws-cli-v2 s3cmd minio-py s5cmd aws-sdk-js minio-js aws-sdk-rust object_store opendal restic)
-  [ $full = no ] || clients+=(django-storages chdb tus docker-registry aptly from-minio to-minio) # applications, migration, and replication
+  [ $full = no ] || clients+=(aws-cli-v2 s3cmd minio-py s5cmd aws-sdk-java aws-sdk-js aws-sdk-js-v2 minio-js aws-sdk-rust object_store opendal restic)
+  [ $full = no ] || clients+=(django-storages chdb tensorstore tus docker-registry aptly from-minio to-minio) # applications, migration, and replication
 fi
 case ${SCHEME:-both} in
   both) schemes=(http https) ;;
@@ -44,8 +47,9 @@ case ${SCHEME:-both} in
 esac
 
 scratch=$(mktemp -d "${TMPDIR:-/tmp}/minikv-compat.XXXXXX")
-server="" killer="" gateway=""
+server="" killer="" gateway="" proxy=""
 stop_server() {
+  if [ -n "$proxy" ]; then kill "$proxy" 2>/dev/null; wait "$proxy" 2>/dev/null; proxy=""; fi
   if [ -n "$killer" ]; then kill "$killer" 2>/dev/null; wait "$killer" 2>/dev/null; killer=""; fi
   if [ -n "$gateway" ]; then kill "$gateway" 2>/dev/null; wait "$gateway" 2>/dev/null; gateway=""; fi
   if [ -n "$server" ]; then kill "$server" 2>/dev/null; wait "$server" 2>/dev/null; server=""; fi
@@ -90,6 +94,27 @@ start_server() { # SCHEME
     sleep 0.1
   done
   echo "the server is not ready after 10 s" >&2
+  exit 1
+}
+
+start_server_and_proxy() {
+  local port home=$scratch/proxy
+  MINIKV_TRUSTED_PROXIES=127.0.0.1 start_server http
+  port=$(free_port)
+  mkdir "$home"
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=proxy -addext subjectAltName=IP:127.0.0.1,DNS:localhost \
+    -out "$home/s3.pem" -keyout "$home/s3.pem.key" 2>"$home/log"
+  python3 -m network.proxy "$PROXY" "$port" "${ENDPOINT#http://}" "$home" >>"$home/log" 2>&1 &
+  proxy=$!
+  trust "$home/s3.pem"
+  export SCHEME=https ENDPOINT="https://127.0.0.1:$port" AWS_ENDPOINT_URL="https://127.0.0.1:$port"
+  for _ in $(seq 120); do
+    curl -sf "$ENDPOINT/_minikv/readyz" >/dev/null && return
+    kill -0 "$proxy" 2>/dev/null || break
+    sleep 0.5
+  done
+  cat "$home/log"
+  echo "$PROXY failed to start" >&2
   exit 1
 }
 
@@ -203,6 +228,8 @@ for scheme in "${schemes[@]}"; do
     start_cluster
   elif [ $five = yes ]; then
     start_five_nodes_and_gateway
+  elif [ -n "$PROXY" ]; then
+    start_server_and_proxy
   else
     start_server "$scheme"
   fi
@@ -220,7 +247,7 @@ for scheme in "${schemes[@]}"; do
     if [ $status -eq 77 ]; then
       echo "skipped: not installed: $client"
       skipped=$((skipped + 1))
-      [ $full = no ] || printf '%s\t%s\t%s\t%s\t%s\n' "$client" "$SCHEME" "the client is installed" FAIL "compat-tests/install.sh --full" >>"$RESULTS"
+      [[ $full = no && -z $PROXY ]] || printf '%s\t%s\t%s\t%s\t%s\n' "$client" "$SCHEME" "the client is installed" FAIL "compat-tests/install.sh --full" >>"$RESULTS"
     elif [ $status -ne 0 ]; then
       printf '%s\t%s\t%s\t%s\t%s\n' "$client" "$SCHEME" "the script ran to completion" FAIL "exit $status" >>"$RESULTS"
     fi

@@ -725,7 +725,7 @@ pub fn conditions(data: &[u8]) {
         assert!(values.iter().all(|value| !value.is_empty()));
         let strong = read.clone().strong_values();
         assert!(strong.iter().all(|value| values.contains(value)));
-        if values != ["*"] {
+        if !values.is_empty() && !values.iter().any(|value| value == "*") {
             let again = values
                 .iter()
                 .map(|value| format!("\"{value}\""))

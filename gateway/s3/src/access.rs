@@ -15,6 +15,7 @@ use s3s::path::S3Path;
 use s3s::{S3Result, s3_error};
 
 use super::call::S3Call;
+use super::conditions;
 use super::error::WireError;
 use super::import;
 use super::lock;
@@ -84,5 +85,6 @@ pub fn take_route(call: &S3Call, operation: &str) -> Result<(), WireError> {
     let route = route::admit(operation, &call.query)?;
     call.set_route(route);
     import::admit(call, route.name)?;
+    conditions::check_supported(route.name, &call.headers)?;
     lock::check_place(route.name, &call.headers)
 }

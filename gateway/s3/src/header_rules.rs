@@ -28,7 +28,7 @@ pub const MAX_HEADER_BYTES: usize = 8 << 10;
 
 const METADATA: &str = "x-amz-meta-";
 
-/// Headers that must not be repeated, because two parsers could pick different values. The same
+/// Headers that must have one value, because two parsers could pick different ones. The same
 /// applies to most `x-amz-*` headers.
 const SINGLE: [HeaderName; 10] = [
     CONTENT_DISPOSITION,
@@ -41,6 +41,24 @@ const SINGLE: [HeaderName; 10] = [
     IF_RANGE,
     IF_UNMODIFIED_SINCE,
     RANGE,
+];
+
+/// Headers that frame a request, or of which a signature may cover only one value. They cannot
+/// even be repeated with the same value.
+const NEVER_REPEATED: [&str; 12] = [
+    "content-length",
+    "content-md5",
+    "content-type",
+    "date",
+    "host",
+    "x-amz-content-sha256",
+    "x-amz-date",
+    "x-amz-security-token",
+    // Free text: two copies of `a` have the same signature as the valid value `a,a`.
+    "x-amz-copy-source",
+    "x-amz-server-side-encryption-aws-kms-key-id",
+    "x-amz-tagging",
+    "x-amz-website-redirect-location",
 ];
 
 /// `x-amz-*` headers that are lists, besides user metadata.
@@ -89,12 +107,11 @@ pub fn check(headers: &HeaderMap) -> Result<(), WireError> {
     }
     for name in headers.keys() {
         let text = name.as_str();
-        let single = SINGLE.contains(name)
-            || text == "content-md5"
-            || (text.starts_with("x-amz-")
-                && !text.starts_with(METADATA)
-                && !LISTS.contains(&text));
-        if single && headers.get_all(name).iter().nth(1).is_some() {
+        let mut values = headers.get_all(name).iter();
+        let first = values.next();
+        if is_single(name)
+            && values.any(|value| Some(value) != first || NEVER_REPEATED.contains(&text))
+        {
             return Err(WireError::invalid(format!(
                 "The header {text} was sent more than once."
             )));
@@ -103,20 +120,31 @@ pub fn check(headers: &HeaderMap) -> Result<(), WireError> {
     Ok(())
 }
 
-/// Joins the values of each repeated header with commas, as S3 does.
+fn is_single(name: &HeaderName) -> bool {
+    let text = name.as_str();
+    SINGLE.contains(name)
+        || text == "content-md5"
+        || (text.starts_with("x-amz-") && !text.starts_with(METADATA) && !LISTS.contains(&text))
+}
+
+/// Joins the values of each repeated list with commas, as S3 does, and drops the copies of a single
+/// value.
 pub fn join(headers: &mut HeaderMap) {
     if headers.len() == headers.keys_len() {
         return;
     }
     let names: Vec<HeaderName> = headers.keys().cloned().collect();
     for name in names {
-        let values: Vec<&[u8]> = headers
+        let mut values: Vec<&[u8]> = headers
             .get_all(&name)
             .iter()
             .map(|v| v.as_bytes())
             .collect();
         if values.len() < 2 {
             continue;
+        }
+        if is_single(&name) {
+            values.dedup();
         }
         // Joining valid header values with a comma keeps them valid.
         if let Ok(joined) = HeaderValue::from_bytes(&values.join(&b","[..])) {
@@ -223,7 +251,13 @@ mod tests {
             "x-amz-content-sha256",
             "date",
         ] {
-            let twice = headers(&[(name, "a"), (name, "a")]);
+            let same = headers(&[(name, "a"), (name, "a")]);
+            assert_eq!(
+                check(&same).is_err(),
+                NEVER_REPEATED.contains(&name),
+                "{name}"
+            );
+            let twice = headers(&[(name, "a"), (name, "b")]);
             assert_eq!(check(&twice).unwrap_err().code, "InvalidRequest", "{name}");
         }
         let lists = headers(&[

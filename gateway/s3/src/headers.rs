@@ -7,7 +7,6 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue};
 use minikv_model::auth::canonical;
 use minikv_model::object::checksum::{Algorithm, Checksum, ChecksumKind};
-use minikv_model::object::conditions::{EtagList, ReadConditions};
 use minikv_model::object::copy_plan::Directive;
 use minikv_model::object::dates;
 use minikv_model::object::etag::quoted;
@@ -15,7 +14,6 @@ use minikv_model::object::metadata::{self, DEFAULT_TYPE, UserMetadata};
 use minikv_model::object::record::header_text;
 use minikv_model::object::tags::{TagError, Tags};
 use minikv_service::ops::{ObjectHead, VersionRef};
-use minikv_service::store::Conditions;
 use minikv_service::tenancy::bucket::BucketRef;
 
 use super::call::S3Call;
@@ -24,7 +22,7 @@ use super::error::WireError;
 use super::labels;
 use super::lock;
 
-fn invalid(name: &str) -> WireError {
+pub fn invalid(name: &str) -> WireError {
     WireError::bad(
         "InvalidArgument",
         format!("The value of the header {name} is not valid."),
@@ -84,67 +82,6 @@ pub fn tags_of_copy(call: &S3Call) -> Result<Option<Tags>, WireError> {
         Directive::Copy => Ok(None),
         Directive::Replace => tags(call).map(Some),
     }
-}
-
-fn etags(call: &S3Call, name: &str) -> Result<Option<EtagList>, WireError> {
-    let Some(text) = call.header(name) else {
-        return Ok(None);
-    };
-    EtagList::parse(text).map(Some).ok_or_else(|| invalid(name))
-}
-
-/// Malformed dates are ignored, as HTTP requires.
-fn date(call: &S3Call, name: &str) -> Option<u64> {
-    call.header(name).and_then(dates::parse_http_date)
-}
-
-/// `If-*` of a read.
-pub fn read_conditions(call: &S3Call) -> Result<ReadConditions, WireError> {
-    Ok(ReadConditions {
-        if_match: etags(call, "if-match")?,
-        if_none_match: etags(call, "if-none-match")?,
-        if_modified_since: date(call, "if-modified-since"),
-        if_unmodified_since: date(call, "if-unmodified-since"),
-    })
-}
-
-/// `x-amz-copy-source-if-*`.
-pub fn source_conditions(call: &S3Call) -> Result<ReadConditions, WireError> {
-    Ok(ReadConditions {
-        if_match: etags(call, "x-amz-copy-source-if-match")?,
-        if_none_match: etags(call, "x-amz-copy-source-if-none-match")?,
-        if_modified_since: date(call, "x-amz-copy-source-if-modified-since"),
-        if_unmodified_since: date(call, "x-amz-copy-source-if-unmodified-since"),
-    })
-}
-
-/// `If-*` of a write. S3 supports only ETag conditions here.
-pub fn write_conditions(call: &S3Call) -> Result<Conditions, WireError> {
-    Ok(Conditions {
-        if_match: etags(call, "if-match")?.map(EtagList::strong_values),
-        if_none_match: etags(call, "if-none-match")?.map(EtagList::values),
-        ..Conditions::default()
-    })
-}
-
-/// `If-Match` and `x-amz-if-match-*` of a delete.
-pub fn delete_conditions(call: &S3Call) -> Result<Conditions, WireError> {
-    let size = match call.header("x-amz-if-match-size") {
-        None => None,
-        Some(text) => Some(text.parse().map_err(|_| invalid("x-amz-if-match-size"))?),
-    };
-    let modified = match call.header("x-amz-if-match-last-modified-time") {
-        None => None,
-        Some(text) => {
-            let seconds = dates::parse_http_date(text);
-            Some(seconds.ok_or_else(|| invalid("x-amz-if-match-last-modified-time"))? * 1_000)
-        }
-    };
-    Ok(Conditions {
-        if_match_size: size,
-        if_match_modified_ms: modified,
-        ..write_conditions(call)?
-    })
 }
 
 /// `x-amz-checksum-algorithm`. Unknown values were rejected earlier.

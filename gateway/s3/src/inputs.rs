@@ -2,7 +2,8 @@
 //!
 //! Templates and SDKs send `x-amz-security-token:` or `?prefix=` when they have no value. An empty
 //! value is treated as absent, unless it could affect what is written, deleted or protected. For
-//! example, an empty `versionId` could delete the wrong version.
+//! example, an empty `versionId` could delete the wrong version. For reads, `front::spelling`
+//! drops such values first.
 //!
 //! Always true: the signature is verified first, over the request as it was sent.
 //!

@@ -22,6 +22,7 @@ pub mod aws_chunked;
 mod bucket_encryption;
 mod buckets;
 mod call;
+mod conditions;
 mod control;
 pub mod copy_source;
 mod cors;

@@ -16,6 +16,7 @@ use s3s::dto::*;
 use super::acl;
 use super::audited::Deletion;
 use super::call::S3Call;
+use super::conditions;
 use super::copy_source::SourceName;
 use super::encryption;
 use super::error::WireError;
@@ -50,7 +51,7 @@ pub async fn put_object(
         acl: acl::of_object(call)?,
         lock: lock::asked(ctx, call)?,
         encryption: encryption::asked(call)?,
-        conditions: headers::write_conditions(call)?,
+        conditions: conditions::for_write(call)?,
         ttl: None,
         payload: call.take_payload(),
     };
@@ -88,7 +89,7 @@ fn get(
         bucket: headers::bucket(call, bucket),
         key,
         version,
-        conditions: headers::read_conditions(call)?,
+        conditions: conditions::for_read(call)?,
         range: call.header("range").and_then(RequestedRange::parse),
         if_range: call
             .header("if-range")
@@ -176,7 +177,7 @@ pub async fn delete_object(
         bucket: headers::bucket(call, input.bucket),
         key: input.key,
         version: input.version_id,
-        conditions: headers::delete_conditions(call)?,
+        conditions: conditions::for_delete(call)?,
         bypass_governance: lock::bypass(call)?,
     };
     let reply = ops::delete_object_with(ctx, &call.caller, request, call.import()).await?;
@@ -271,7 +272,9 @@ fn target(object: ObjectIdentifier) -> Result<ops::DeleteTarget, WireError> {
         ),
     };
     let conditions = Conditions {
-        if_match: object.e_tag.map(|etag| vec![etag.into_value()]),
+        if_match: object
+            .e_tag
+            .map(|etag| vec![etag.value().trim_matches('"').to_owned()]),
         if_match_size: size,
         if_match_modified_ms: modified,
         ..Conditions::default()
@@ -310,7 +313,7 @@ pub fn source(call: &S3Call) -> Result<ops::CopySource, WireError> {
         },
         key,
         version,
-        conditions: headers::source_conditions(call)?,
+        conditions: conditions::for_copy_source(call)?,
         customer_key: encryption::source_key(call)?,
     })
 }
@@ -336,7 +339,7 @@ pub async fn copy_object(
         lock: lock::asked(ctx, call)?,
         encryption: encryption::asked(call)?,
         algorithm: headers::algorithm(call),
-        conditions: headers::write_conditions(call)?,
+        conditions: conditions::for_write(call)?,
     };
     let copied = ops::copy_object(ctx, &call.caller, request).await?;
     let reply = &copied.reply;

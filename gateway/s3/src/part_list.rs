@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use minikv_model::object::checksum::{Algorithm, ChecksumError};
 use minikv_model::object::complete_plan::ListedPart;
-use s3s::dto::ETag;
 
 use super::error::WireError;
 use super::request_xml::{self, Element};
@@ -56,8 +55,7 @@ fn part(listed: &Element<'_>) -> Result<ListedPart, WireError> {
         // Invalid part numbers get the same error as 0.
         number: number.parse().unwrap_or(0),
         // A proxy might have turned the part's ETag into a weak one.
-        etag: ETag::parse_http_header(etag.as_bytes())
-            .map_or_else(|_| etag.to_owned(), ETag::into_value),
+        etag: etag.trim_start_matches("W/").trim_matches('"').to_owned(),
         checksum,
     })
 }

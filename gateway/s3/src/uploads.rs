@@ -13,6 +13,7 @@ use s3s::dto::*;
 
 use super::acl;
 use super::call::S3Call;
+use super::conditions;
 use super::encryption;
 use super::error::WireError;
 use super::headers;
@@ -54,7 +55,8 @@ pub async fn create_multipart_upload(
         algorithm: headers::algorithm(call),
         kind: headers::checksum_kind(call),
     };
-    let reply = ops::create_multipart_upload(ctx, &call.caller, request).await?;
+    let conditions = conditions::for_new_upload(call)?;
+    let reply = ops::create_multipart_upload_if(ctx, &call.caller, request, &conditions).await?;
     let mut document = Document::new("InitiateMultipartUploadResult");
     document.element("Bucket", input.bucket);
     document.element("Key", input.key);
@@ -167,7 +169,7 @@ pub async fn complete_multipart_upload(
         parts: part_list::read(&call.document)?,
         claims: claims(call)?,
         customer_key: encryption::customer_key(call)?,
-        conditions: headers::write_conditions(call)?,
+        conditions: conditions::for_write(call)?,
     };
     let reply = ops::complete_multipart_upload(ctx, &call.caller, request, call.import()).await?;
     let host = call.header("host").unwrap_or("localhost");

@@ -222,7 +222,6 @@ async fn unparsable_checksum_headers_are_rejected() {
         ("x-amz-checksum-sha512", "AAAAAA==", "InvalidRequest"),
         ("x-amz-checksum-crc16", "AAAA", "InvalidRequest"),
         ("x-amz-trailer", "x-amz-checksum-crc32", "InvalidRequest"),
-        ("content-encoding", "aws-chunked", "InvalidRequest"),
     ] {
         let reply = world
             .put("/bucket/key")

@@ -71,8 +71,10 @@ async fn empty_parameter_is_ignored_or_named_in_the_error() {
                 }
             }
             Empty::Refused => {
+                let read = world.get(&format!("/bucket/a/b?{name}=")).send().await;
+                let is_optional = ["versionId", "partNumber"].contains(&name);
+                assert_eq!(read.status, if is_optional { 200 } else { 400 }, "{name}");
                 for call in [
-                    world.get(&format!("/bucket/a/b?{name}=")),
                     world.put(&format!("/bucket/a/b?{name}=")).body("y"),
                     world.delete(&format!("/bucket/a/b?{name}=")),
                 ] {

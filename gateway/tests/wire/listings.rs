@@ -200,7 +200,7 @@ async fn page_sizes_are_bounded_and_checked() {
         .send()
         .await;
     assert_eq!((huge.status, huge.one("MaxKeys")), (200, "1000".to_owned()));
-    for bad in ["-1", "2147483648", "x", "1.5"] {
+    for bad in ["-1", "-2147483649", "x", "1.5"] {
         world
             .get(&format!("/bucket?list-type=2&max-keys={bad}"))
             .send()

@@ -456,7 +456,7 @@ async fn invalid_locks_are_rejected_and_store_nothing() {
             "must both be supplied",
         ),
         (
-            vec![(MODE, "compliance"), (UNTIL, &date)],
+            vec![(MODE, "compliant"), (UNTIL, &date)],
             "InvalidArgument",
             "wormMode",
         ),

@@ -94,7 +94,11 @@ impl KvRequest {
         let query = canonical::query_pairs(parts.uri.query().unwrap_or_default());
         let query = query.map_err(|error| KvCallError::invalid(error.to_string()))?;
         absent_headers::apply_query(&mut parts.headers, &query);
-        let of_signature = |name: &str| name.to_ascii_lowercase().starts_with("x-amz-");
+        let of_signature = |name: &str| {
+            let name = name.to_ascii_lowercase();
+            let describes_content = name.starts_with("content-") || name == "cache-control";
+            name.starts_with("x-amz-") || describes_content && parts.headers.contains_key(name)
+        };
         let asked = KvRequest {
             path: parts.uri.path().to_owned(),
             query: query
@@ -364,6 +368,11 @@ mod tests {
             asked.allow_parameters(&["ttl"])
         };
         assert_eq!(of("ttl=30s"), Ok(()));
+        assert_eq!(
+            of("X-Amz-SignedHeaders=content-type&Content-Type=a"),
+            Ok(())
+        );
+        assert!(of("Content-Type=a").is_err());
         assert_eq!(of("X-Amz-Signature=ab&ttl=30s"), Ok(()));
         assert_eq!(of("tll=30s").unwrap_err().fix.unwrap(), "ttl=");
         assert!(of("ttl=30s&ttl=40s").is_err());

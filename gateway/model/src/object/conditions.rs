@@ -5,7 +5,7 @@
 //! Always true: a date condition is ignored if an ETag condition is present (RFC 9110, section
 //! 13.2.2).
 
-use super::dates;
+use super::client_date;
 
 /// The ETags of one header.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,46 +21,37 @@ struct Tag {
 }
 
 impl EtagList {
-    /// Parses `*`, or ETags separated by commas, with or without quotes (SDKs send both).
+    /// Parses `*`, or ETags separated by commas. SDKs send them with no quotes, or quote a value
+    /// that already has them. `""` is an ETag that no object has.
     pub fn parse(text: &str) -> Option<EtagList> {
-        let text = text.trim();
-        if text == "*" {
-            return Some(EtagList {
-                any: true,
-                tags: Vec::new(),
-            });
-        }
-        let mut tags = Vec::new();
-        let mut rest = text;
-        loop {
-            rest = rest.trim_start();
-            let (weak, after_weak) = match rest.strip_prefix("W/") {
-                Some(after) => (true, after),
-                None => (false, rest),
-            };
-            let (value, after) = match after_weak.strip_prefix('"') {
-                Some(inner) => inner.split_once('"')?,
-                None if weak => return None,
-                None => match rest.split_once(',') {
-                    Some((value, after)) => {
-                        (value.trim_end(), &rest[rest.len() - after.len() - 1..])
-                    }
-                    None => (rest, ""),
-                },
-            };
-            if value.is_empty() || value.contains('"') {
+        let mut in_quotes = false;
+        let items = text.split(move |c| {
+            in_quotes ^= c == '"';
+            c == ',' && !in_quotes
+        });
+        let mut list = None;
+        for item in items.map(str::trim).filter(|item| !item.is_empty()) {
+            let weak = item.starts_with("W/");
+            let tag = item.strip_prefix("W/").unwrap_or(item);
+            let value = tag.trim_matches('"');
+            let is_closed = tag.len() > 1 && tag.ends_with('"');
+            if value.contains('"') || (!is_closed && (value.is_empty() || value.contains(','))) {
                 return None;
             }
-            tags.push(Tag {
-                value: value.to_owned(),
-                weak,
+            let list = list.get_or_insert(EtagList {
+                any: false,
+                tags: Vec::new(),
             });
-            rest = after.trim_start();
-            if rest.is_empty() {
-                return Some(EtagList { any: false, tags });
+            match value {
+                "" => {}
+                "*" if !weak => list.any = true,
+                _ => list.tags.push(Tag {
+                    value: value.to_owned(),
+                    weak,
+                }),
             }
-            rest = rest.strip_prefix(',')?;
         }
+        list
     }
 
     /// The comparison for `If-Match`: a weak ETag never matches.
@@ -121,7 +112,7 @@ pub enum IfRange {
 impl IfRange {
     pub fn parse(text: &str) -> IfRange {
         let text = text.trim();
-        if let Some(seconds) = dates::parse_http_date(text) {
+        if let Some(seconds) = client_date::parse_seconds(text) {
             return IfRange::Modified(seconds);
         }
         // Accept unquoted ETags too, because SDKs return them that way.
@@ -224,20 +215,16 @@ mod tests {
             ("W/\"a\" ,\"b\"", vec!["a", "b"]),
             ("\"a,b\"", vec!["a,b"]),
             ("*", vec!["*"]),
+            ("\"*\"", vec!["*"]),
+            ("\"\"", vec![]),
+            ("W/\"\"", vec![]),
+            ("\"\", a,", vec!["a"]),
+            ("\"\"a\"\"", vec!["a"]),
+            ("\"a", vec!["a"]),
         ] {
             assert_eq!(EtagList::parse(text).unwrap().values(), values, "{text}");
         }
-        for bad in [
-            "",
-            "\"",
-            "\"a",
-            "a\"b",
-            "W/a",
-            "\"a\" \"b\"",
-            ",",
-            "\"a\",",
-            "\"\"",
-        ] {
+        for bad in ["", "\"", "\"a, b", "a\"b", "W/", "\"a\" \"b\"", ","] {
             assert_eq!(EtagList::parse(bad), None, "{bad}");
         }
         assert_eq!(

@@ -20,7 +20,7 @@ const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
 ];
 /// 9999-12-31T23:59:59Z. Later times are formatted as this one.
-const LAST: u64 = 253_402_300_799;
+pub(super) const LAST: u64 = 253_402_300_799;
 
 /// Year, month, day, hour, minute and second in UTC.
 fn fields(seconds: u64) -> [u32; 6] {

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use minikv_model::auth::authenticate::Payload as Signed;
 use minikv_model::auth::authenticate::Proof;
+use minikv_model::auth::claim::Version;
 use minikv_model::object::checksum::{Algorithm, Claims};
 use minikv_service::ops::OpError;
 use minikv_service::store::payload::{Payload, PayloadError};
@@ -101,12 +102,29 @@ pub fn body_of(headers: &HeaderMap, proof: &Proof, of_whole: bool) -> Result<Bod
         Signed::SignedChunks { signer, trailer } => chunked(Some(signer.clone()), *trailer)?,
         Signed::UnsignedChunks => chunked(None, true)?,
         Signed::Unsigned | Signed::Sha256(_) => {
+            // A payload hash says that the body is plain, whatever its Content-Encoding. A
+            // trailer or a second length shows that it is framed after all, and the framing must
+            // not become part of an object.
             let encoding = text("content-encoding")?.unwrap_or("").to_ascii_lowercase();
-            if encoding.split(',').any(|part| part.trim() == "aws-chunked") || trailer.is_some() {
+            let is_labeled = encoding.split(',').any(|part| part.trim() == "aws-chunked");
+            let decoded = if is_labeled {
+                length("x-amz-decoded-content-length")?
+            } else {
+                None
+            };
+            let len = length("content-length")?.or(decoded);
+            let is_plain = || match decoded {
+                Some(_) => decoded == len,
+                None => {
+                    headers.contains_key("x-amz-content-sha256")
+                        || (proof.presigned && proof.version == Version::V4)
+                }
+            };
+            if trailer.is_some() || (is_labeled && !is_plain()) {
                 let message = "A body in aws-chunked encoding, or with a trailer, needs an x-amz-content-sha256 that begins with STREAMING-.";
                 return Err(WireError::invalid(message));
             }
-            (length("content-length")?, None)
+            (len, None)
         }
     };
     if let Signed::Sha256(hash) = &proof.payload {

@@ -4,6 +4,8 @@
 
 use std::borrow::Cow;
 
+use minikv_model::object::{client_date, dates};
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum XmlValueKind {
     /// Every character is significant.
@@ -14,12 +16,14 @@ pub enum XmlValueKind {
     Flag,
     /// A date or a timestamp.
     Date,
+    /// A timestamp in the format of HTTP.
+    HttpDate,
     /// One of these.
     Word(&'static [&'static str]),
 }
 
 /// Elements that hold the same kind of value in every document.
-const VALUES: [(XmlValueKind, &[&str]); 4] = [
+const VALUES: [(XmlValueKind, &[&str]); 5] = [
     (
         XmlValueKind::Number,
         &[
@@ -52,6 +56,7 @@ const VALUES: [(XmlValueKind, &[&str]); 4] = [
         ],
     ),
     (XmlValueKind::Date, &["Date", "RetainUntilDate"]),
+    (XmlValueKind::HttpDate, &["LastModifiedTime"]),
     (
         XmlValueKind::Name,
         &[
@@ -199,9 +204,18 @@ impl XmlValueKind {
                 _ => return Err("true or false"),
             },
             XmlValueKind::Date if is_day(bare) => format!("{bare}T00:00:00Z").into(),
-            XmlValueKind::Date => bare.into(),
+            XmlValueKind::Date => in_utc(bare).map_or(bare.into(), Cow::from),
+            XmlValueKind::HttpDate => client_date::parse_seconds(bare)
+                .map_or(bare.into(), |seconds| dates::http_date(seconds).into()),
         })
     }
+}
+
+/// s3s drops the offset when it formats a time. `None` for an unset date or a two-digit year, which
+/// could become an expiration in the past.
+fn in_utc(text: &str) -> Option<String> {
+    let utc = dates::rfc3339(client_date::parse_ms(text).filter(|ms| *ms > 0)?);
+    (text.get(..10).is_some_and(is_day) || text.contains(&utc[..4])).then_some(utc)
 }
 
 /// Strips surrounding spaces and quotes.

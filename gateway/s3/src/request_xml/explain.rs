@@ -78,7 +78,7 @@ fn invalid_value(element: &Element<'_>, root: &str) -> Option<String> {
             }
             format!("between 0 and {max}")
         }
-        (_, "LastModifiedTime") if dates::parse_http_date(value).is_none() => {
+        (XmlValueKind::HttpDate, _) if dates::parse_http_date(value).is_none() => {
             "a time like Thu, 31 Dec 2026 00:00:00 GMT".to_owned()
         }
         (_, "Key") if root == schema::LIFECYCLE && value.is_empty() => "a tag key".to_owned(),

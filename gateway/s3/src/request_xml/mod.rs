@@ -11,6 +11,7 @@
 
 mod elements;
 mod explain;
+mod redundant;
 mod schema;
 mod structure;
 mod tree;
@@ -102,7 +103,8 @@ pub fn plain(bytes: Bytes) -> Result<Bytes, WireError> {
     if !text.trim_start().starts_with('<') {
         return Ok(Bytes::copy_from_slice(text.as_bytes()));
     }
-    let tree = tree::parse(text).map_err(|why| malformed(&why))?;
+    let mut tree = tree::parse(text).map_err(|why| malformed(&why))?;
+    redundant::remove(&mut tree);
     structure::check(&tree, text).map_err(|why| malformed(&why))?;
     let mut plain = Plain::of(text);
     plain

@@ -1,7 +1,7 @@
 //! Which children the elements of S3's XML documents may and must have.
 //!
-//! Always true: except for `children_of_root`, these tables only explain a rejection. They never
-//! cause one.
+//! Always true: except for the children of a root or a list, these tables only explain a rejection.
+//! They never cause one.
 
 use crate::route_table::SUB_RESOURCES;
 

@@ -1,25 +1,33 @@
 //! Rejects parts of a document that s3s would skip.
 //!
-//! s3s ignores attributes, unknown children of the root, and text between elements. Skipping a
-//! filter, part or retention would change what a request does. Always true: content that s3s would
-//! ignore is rejected as MalformedXML, with its line number.
+//! s3s ignores attributes, unknown children of the root or of a list, and text between elements.
+//! Skipping a filter, part or retention would change what a request does.
+//!
+//! Always true: content that s3s would ignore is rejected as MalformedXML, with its line number.
 
 use quick_xml::events::attributes::Attributes;
 
 use super::explain::unknown_child;
-use super::schema::children_of_root;
+use super::schema::{self, children_of_root};
 use super::tree::Element;
 use super::{elements, shown};
 
 /// `text`: the document that `root` was parsed from.
 pub fn check(root: &Element<'_>, text: &str) -> Result<(), String> {
     let known = children_of_root(root.name);
-    for child in &root.children {
-        if let Some(why) = known.and_then(|known| unknown_child(root.name, child.name, known)) {
+    if let Some(known) = known {
+        check_children(root, known, text)?;
+    }
+    check_content(root, known.is_some(), text)
+}
+
+fn check_children(parent: &Element<'_>, known: &[&'static str], text: &str) -> Result<(), String> {
+    for child in &parent.children {
+        if let Some(why) = unknown_child(parent.name, child.name, known) {
             return Err(child.wrong(text, &why));
         }
     }
-    check_content(root, known.is_some(), text)
+    Ok(())
 }
 
 fn check_content(element: &Element<'_>, is_root: bool, text: &str) -> Result<(), String> {
@@ -40,6 +48,12 @@ fn check_content(element: &Element<'_>, is_root: bool, text: &str) -> Result<(),
             shown(value)
         );
         return Err(element.wrong(text, &why));
+    }
+    if matches!(
+        name,
+        "AccessControlList" | "RoutingRules" | "TagSet" | "Tags"
+    ) {
+        check_children(element, schema::children("", name), text)?;
     }
     let mut children = element.children.iter();
     children.try_for_each(|child| check_content(child, false, text))

@@ -1,4 +1,7 @@
 #![allow(clippy::unwrap_used)]
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
 use super::*;
 
 fn read(xml: &str) -> Result<String, String> {
@@ -25,8 +28,8 @@ fn cdata_references_and_namespaces_are_read_as_in_s3() {
         ),
         ("<Key>&#128512;&#x1F600;&#13;</Key>", "<Key>😀😀\r</Key>"),
         (
-            "<?xml version='1.0'?>\n<n:Delete xmlns:n=\"urn:x\">\n <n:Quiet/> </n:Delete>",
-            "line 3: <Quiet> must be true or false, not ``",
+            "<?xml version='1.0'?>\n<n:Delete xmlns:n=\"urn:x\">\n <n:Quiet>x</n:Quiet> </n:Delete>",
+            "line 3: <Quiet> must be true or false, not `x`",
         ),
         (
             "<n:Delete xmlns:n=\"urn:x\">\n <n:Object><n:Key>a</n:Key></n:Object></n:Delete>",
@@ -102,7 +105,7 @@ fn invalid_value_is_rejected_with_its_line_number() {
         ),
         ("<a>\n<b>", "line 2: <b> has no end tag"),
         ("<a/>\n<b/>", "line 2: <b> follows the end of the document"),
-        ("<!DOCTYPE x><x/>", "line 1: a DOCTYPE is not allowed"),
+        ("<!DOCTYPE x []><x/>", "line 1: a DOCTYPE is not allowed"),
         ("<!-- nothing -->", "line 1: there is no XML element"),
         (
             "<a>&nbsp;</a>",
@@ -184,5 +187,41 @@ fn leading_byte_order_marks_are_ignored() {
             read.unwrap_err(),
             "line 2: <Quiet> must be true or false, not `ü`"
         );
+    }
+}
+
+#[test]
+fn doubtful_dates_and_checksums_are_left_for_the_operation_to_reject() {
+    for xml in [
+        "<Date>31-Dec-99 00:00 GMT</Date>",
+        "<Date>0001-01-01T00:00:00Z</Date>",
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>e</ETag><CRC32>x</CRC32></Part></CompleteMultipartUpload>",
+    ] {
+        assert_eq!(read(xml).unwrap(), xml);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn remarks_never_change_a_part_list(root in "X[a-z]{0,9}", remarks in "(<Size>1</Size>|<ChecksumSHA1/>|<Note/>){0,4}", parts in 1..5) {
+        let list = |root: &str, remarks: &str| {
+            let part = |n| format!("<Part><PartNumber>{n}</PartNumber>{remarks}<ETag>e</ETag></Part>{remarks}");
+            format!("<{root}>{}</{root}>", (1..=parts).map(part).collect::<Vec<_>>().concat())
+        };
+        prop_assert_eq!(read(&list(&root, &remarks)), Ok(list("CompleteMultipartUpload", "")));
+    }
+
+    #[test]
+    fn no_value_is_dropped_from_a_deletion_or_a_rule(name in "[A-Za-z]{1,9}", at in 0_usize..7) {
+        for xml in [
+            "<Delete><Object><Key>a</Key></Object></Delete>",
+            "<LifecycleConfiguration><Rule><Filter></Filter></Rule></LifecycleConfiguration>",
+        ] {
+            let (mut tags, added) = (xml.split_inclusive('>').collect::<Vec<_>>(), format!("<{name}>7</{name}>"));
+            tags.insert(at, &added);
+            prop_assert!(read(&tags.concat()).ok().is_none_or(|read| read.contains(&added)));
+        }
     }
 }

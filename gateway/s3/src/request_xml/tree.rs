@@ -97,6 +97,8 @@ pub fn parse(text: &str) -> Result<Element<'_>, String> {
                 })?;
                 (None, Some(Ok(resolved.into())))
             }
+            // A name alone declares no entities.
+            Event::DocType(name) if name.iter().all(u8::is_ascii_alphanumeric) => continue,
             Event::DocType(_) => return Err(wrong("a DOCTYPE is not allowed")),
             Event::Eof => break,
             Event::Comment(_) | Event::Decl(_) | Event::PI(_) => continue,

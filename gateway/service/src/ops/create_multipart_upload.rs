@@ -5,6 +5,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::condition_values::UPLOAD_HEADERS;
 use minikv_model::object::acl;
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
+use minikv_model::object::conditions::{ConditionResult, ReadConditions};
 use minikv_model::object::encryption::{Guard, RequestedEncryption};
 use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata::UserMetadata;
@@ -16,7 +17,7 @@ use crate::ops::encryption::{self, WriteEncryption};
 use crate::ops::new_object::{self, NewObject, NewObjectSpec};
 use crate::ops::object_lock::check_lock;
 use crate::ops::{Abort, OpContext, OpError, authorize, lifecycle};
-use crate::store::Lock;
+use crate::store::{KvError, Lock, Refusal, Version, VersionSelector};
 use crate::tenancy::bucket::BucketRef;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -47,10 +48,30 @@ pub struct CreateUploadReply {
     pub abort: Option<Abort>,
 }
 
+fn check_conditions(conditions: &ReadConditions, current: Option<Version>) -> Result<(), Refusal> {
+    let object = current.filter(|version| !version.is_delete_marker);
+    match object.map(|object| conditions.check(&object.new.etag, object.modified_ms)) {
+        None if conditions.if_match.is_some() => Err(Refusal::NoSuchKey),
+        None | Some(ConditionResult::Proceed) => Ok(()),
+        Some(_) => Err(Refusal::PreconditionFailed),
+    }
+}
+
 pub async fn create_multipart_upload(
     ctx: &OpContext,
     caller: &Caller,
     request: CreateMultipartUpload,
+) -> Result<CreateUploadReply, OpError> {
+    create_multipart_upload_if(ctx, caller, request, &ReadConditions::default()).await
+}
+
+/// Creates the upload if the current object meets the conditions. Some clients send them only
+/// here. Only those of CompleteMultipartUpload are atomic with the write.
+pub async fn create_multipart_upload_if(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: CreateMultipartUpload,
+    conditions: &ReadConditions,
 ) -> Result<CreateUploadReply, OpError> {
     let wanted = NewObjectSpec {
         bucket: &request.bucket,
@@ -63,6 +84,15 @@ pub async fn create_multipart_upload(
     let NewObject { bucket, owner, acl } = new_object::open(ctx, caller, wanted).await?;
     check_lock(&bucket, &request.lock)?;
     let key = ObjectKey::new(request.key)?;
+    if !conditions.is_empty() {
+        let (store, name) = (bucket.store(), key.as_str().as_bytes());
+        let current = store
+            .version(&bucket, name, &VersionSelector::Current)
+            .await;
+        current
+            .and_then(|current| check_conditions(conditions, current).map_err(KvError::from))
+            .map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
+    }
     if request.algorithm.is_none() && request.kind == Some(ChecksumKind::Composite) {
         return Err(OpError::Request(
             "The COMPOSITE checksum type needs an x-amz-checksum-algorithm.".to_owned(),

@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use crate::auth::authenticate::MAX_SKEW;
 use crate::auth::claim::{ClaimError, authorization};
 use crate::auth::signature_v4::MAX_EXPIRES;
-use crate::object::dates;
+use crate::object::client_date;
 
 /// When a signature is valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,7 +73,7 @@ fn from_header(
         Some(amz) => (amz, vec![String::new(), date.to_owned()]),
         None => (date, vec![date.to_owned()]),
     };
-    let seconds = moment(written).ok_or(ClaimError::NoDate)?;
+    let seconds = client_date::parse_seconds(written).ok_or(ClaimError::NoDate)?;
     Ok(V2Claim {
         access_key: access_key.to_owned(),
         signature: signature.to_owned(),
@@ -84,30 +84,6 @@ fn from_header(
         dates,
         headers: signed,
     })
-}
-
-/// Parses an HTTP date, also with `UTC` (as rclone writes it) or an offset (`+0000`), or a Version
-/// 4 date.
-pub(super) fn moment(text: &str) -> Option<u64> {
-    if let Some(seconds) = dates::parse_amz_date(text).or_else(|| dates::parse_http_date(text)) {
-        return Some(seconds);
-    }
-    let (plain, offset) = text.rsplit_once(' ')?;
-    let local = dates::parse_http_date(&format!("{plain} GMT"))?;
-    if ["UTC", "UT", "Z"].contains(&offset) {
-        return Some(local);
-    }
-    let digits = offset.strip_prefix(['+', '-'])?;
-    if digits.len() != 4 || !digits.bytes().all(|b| b.is_ascii_digit()) {
-        return None;
-    }
-    let number: u64 = digits.parse().ok()?;
-    let seconds = number / 100 * 3_600 + number % 100 * 60;
-    if offset.starts_with('+') {
-        local.checked_sub(seconds)
-    } else {
-        local.checked_add(seconds)
-    }
 }
 
 fn from_query(

@@ -253,10 +253,18 @@ fn dates_are_read_as_older_clients_write_them() {
         "Wed, 18 Nov 2026 13:36:40 +0230",
         "Wed, 18 Nov 2026 03:06:40 -0800",
     ] {
-        assert_eq!(claim::moment(text), Some(NOW), "{text}");
+        assert_eq!(
+            crate::object::client_date::parse_seconds(text),
+            Some(NOW),
+            "{text}"
+        );
     }
-    for text in ["", "now", "1795000000", "Wed, 18 Nov 2026 11:06:40 +00:00"] {
-        assert_eq!(claim::moment(text), None, "{text}");
+    for text in ["", "now", "1795000000", "Wed, 18 Nov 2026 11:06:40 CST"] {
+        assert_eq!(
+            crate::object::client_date::parse_seconds(text),
+            None,
+            "{text}"
+        );
     }
 }
 

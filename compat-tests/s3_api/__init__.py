@@ -1,0 +1,1 @@
+"""Unusual S3 requests and signatures."""

@@ -1,0 +1,1 @@
+"""Compares how minikv and MinIO read variations of valid S3 requests."""
