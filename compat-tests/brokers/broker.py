@@ -15,6 +15,7 @@ from harness import free_ports, until
 HOST, USER, PASSWORD = "127.0.0.1", "events", "canary-password"
 PORTS = free_ports()
 LOGIN = {"username": USER, "password": PASSWORD}
+MAX_MESSAGE_BYTES = 4096
 # A message's `body`, and what else the broker tells a consumer.
 Message = dict[str, Any]
 # A URL, options, and a pattern for the error of `target test`, if it must fail.
@@ -64,6 +65,8 @@ class Broker(ABC):
     is_durable = True
     # Whether a consumer can get every message after an outage.
     keeps_all = True
+    # Whether it says so when a message exceeds MAX_MESSAGE_BYTES.
+    limits_size = True
     daemon: Daemon
 
     def __init__(self, home: Path, cleanup: ExitStack) -> None:

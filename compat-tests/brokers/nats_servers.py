@@ -12,7 +12,7 @@ from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from .broker import HOST, LOGIN, PASSWORD, PORTS, USER, Broker, Case, Daemon, Message
+from .broker import HOST, LOGIN, MAX_MESSAGE_BYTES, PASSWORD, PORTS, USER, Broker, Case, Daemon, Message
 
 ACCOUNT_KEY, OPERATOR_KEY, SEED, USER_KEY = 0, 14 << 3, 18 << 3, 20 << 3
 
@@ -37,7 +37,7 @@ class NKey:
 
 class Nats(Broker):
     kind, tls_scheme, keeps_all = "nats", "nats+tls", False
-    subscription = "events"
+    subscription, max_payload = "events", MAX_MESSAGE_BYTES
     users = f"""authorization {{ timeout: 60, users: [
         {{ user: {USER}, password: "{PASSWORD}" }}
         {{ user: writer, password: "{PASSWORD}", permissions: {{ publish: events, subscribe: {{ deny: ">" }} }} }}
@@ -47,7 +47,7 @@ class Nats(Broker):
         return self.spawn(["nats-server", "-a", HOST, "-p", str(port), "-c", self.write(f"{port}.conf", settings)], port)
 
     def start(self) -> None:
-        self.daemon = self.serve(self.port, f'{self.users}\njetstream {{ store_dir: "{self.home}" }}')
+        self.daemon = self.serve(self.port, f'{self.users}\nmax_payload: {self.max_payload}\njetstream {{ store_dir: "{self.home}" }}')
         self.socket = self.cleanup.enter_context(socket.create_connection((HOST, self.port)))
         self.inbox: queue.Queue[Any] = queue.Queue()
         self.send("CONNECT " + json.dumps({"user": USER, "pass": PASSWORD, "verbose": False}), f"SUB {self.subscription} 1", "PING")
@@ -100,6 +100,7 @@ class Nats(Broker):
 
 class JetStream(Nats):
     keeps_all, subscription, received = True, "reply", 0
+    max_payload = MAX_MESSAGE_BYTES + 2000
 
     def request(self, call: str, **fields: object) -> Any:
         body = json.dumps(fields)
@@ -108,7 +109,7 @@ class JetStream(Nats):
 
     def start(self) -> None:
         super().start()
-        for name, limit in ("events", -1), ("small", 1):
+        for name, limit in ("events", MAX_MESSAGE_BYTES), ("small", 1):
             assert "error" not in self.request(f"CREATE.{name}", name=name, subjects=[name], max_msg_size=limit)
 
     def variables(self) -> dict[str, str]:
@@ -127,5 +128,5 @@ class JetStream(Nats):
     def cases(self) -> Iterator[Case]:
         yield self.url, self.options(), None
         yield self.url, self.options() | {"subject": "other"}, "no JetStream stream"
-        yield self.url, self.options() | {"subject": "small"}, "JetStream rejected"
+        yield self.url, self.options() | {"subject": "small"}, "too large"
         yield self.url, self.options() | {"username": "reader"}, "violation for publish"

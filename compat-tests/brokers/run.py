@@ -20,11 +20,12 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from harness import Server, responds, until
+from harness import Server, poll, responds, until
 from migration.object_history import history
 
 from .broker import HOST, PORTS, Broker, Message, make_certificates
 from .nats_servers import JetStream, Nats
+from .objects import BUCKETS, events, record_of
 from .servers import Kafka, Mosquitto, RabbitMq, Redis, RedisHash
 
 boto3, botocore = import_module("boto3"), import_module("botocore")
@@ -36,9 +37,10 @@ ROOT, SECRET = "operator", "k7Qw2-secret-for-one-run"
 VARYING = {"eventTime", "EventTime", "sequencer", "userAgent", "x-amz-id-2", "x-amz-request-id", "x-minio-deployment-id", "x-minio-origin-endpoint"}
 
 
-def s3_client(address: str, user: str = ROOT) -> Any:
+def s3_client(address: str, user: str = ROOT, ca: str | None = None) -> Any:
     config = botocore.config.Config(proxies={}, retries={"total_max_attempts": 1}, request_checksum_calculation="when_required")
-    return boto3.client("s3", "us-east-1", endpoint_url=f"http://{address}", aws_access_key_id=user, aws_secret_access_key=SECRET, config=config)
+    url = f"https://{address}" if ca else f"http://{address}"
+    return boto3.client("s3", "us-east-1", endpoint_url=url, verify=ca, aws_access_key_id=user, aws_secret_access_key=SECRET, config=config)
 
 
 class Deployment:
@@ -161,6 +163,73 @@ def replacement(deployment: Deployment) -> str:
     return f"{len(versions)} versions are identical, and events continue"
 
 
+def objects(deployment: Deployment) -> str:
+    """Consumers and listeners get MinIO's events for every kind of object."""
+    broker, port = deployment.broker, next(PORTS)
+    deployment.variables["MINIO_KMS_SECRET_KEY"] = "main:" + base64.b64encode(os.urandom(32)).decode()
+    # With a queue, MinIO delays each event by seconds.
+    del deployment.variables[f"MINIO_NOTIFY_{broker.kind.upper()}_QUEUE_DIR_PRIMARY"]
+    # MinIO accepts SSE-C only with TLS.
+    certs = shutil.copytree(broker.home / ".minio/certs", broker.home / "minio-certs")
+    shutil.copy(broker.home / "server.crt", certs / "public.crt")
+    shutil.copy(broker.home / "server.key", certs / "private.key")
+    variables = {"MINIO_BROWSER": "off", "MINIO_COMPRESSION_ENABLE": "on", "MINIO_COMPRESSION_ALLOW_ENCRYPTION": "on"}
+    line = ["minio", "server", "minio-objects", "--address", f"{HOST}:{port}", "--certs-dir", str(certs)]
+    deployment.cleanup.callback(broker.spawn(line, port, deployment.variables | variables).close)
+    deployment.variables["MINIKV_SSE_C_OVER_HTTP"] = "true"
+    server = deployment.minikv("objects")
+    clients = s3_client(server.s3), s3_client(f"{HOST}:{port}", ca=f"{broker.home}/ca.crt")
+    rules = {"QueueConfigurations": [{"QueueArn": deployment.arn, "Events": ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"]}]}
+    until("MinIO is ready", lambda: f"https://{HOST}:{port}" in (broker.home / "minio.log").read_text())
+    for s3 in clients:
+        for bucket in BUCKETS:
+            s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=bucket == "locked")
+            s3.put_bucket_notification_configuration(Bucket=bucket, NotificationConfiguration=rules)
+    server.command("bucket", "compression", "compressed", "zstd")
+    count = 0
+    for ours, theirs in zip(*(map(comparable, events(broker, s3, (ROOT, SECRET))) for s3 in clients), strict=True):
+        assert ours == theirs, f"\nminikv: {json.dumps(ours, sort_keys=True)}\nMinIO:  {json.dumps(theirs, sort_keys=True)}"
+        count += 1
+    return f"{count} messages match MinIO's"
+
+
+def oversized(deployment: Deployment) -> str:
+    """An event above the broker's size limit is reported, and the next event of its key arrives."""
+    server = deployment.minikv("oversized")
+    deployment.add_bucket(server.s3, "large")
+    s3 = s3_client(server.s3)
+    for length in 4000, 6000, 1:
+        s3.put_object(Bucket="large", Key="a.jpg", Body=bytes(length), Metadata={"quotes": '"' * (length // 3)}, CacheControl="x" * (length // 3 + 1))
+    (message,) = until("the small event arrives", deployment.broker.receive, 60)
+    dropped = server.command("target", "ls")["dropped"]
+    assert (record_of(message)["s3"]["object"]["size"], dropped["count"]) == (1, 2), (message, dropped)
+    assert "large/a.jpg" in server.log.read_text() and "too large" in server.run("target", "ls").stdout
+    return "2 events dropped and reported"
+
+
+def quota(deployment: Deployment) -> str:
+    """Kafka stores each event once, even if a pause is longer than minikv's timeout."""
+    broker, server = deployment.broker, deployment.minikv("throttled")
+    assert isinstance(broker, Kafka)
+    deployment.add_bucket(server.s3, "slow")
+    broker.set_quota(300)
+    deployment.cleanup.callback(broker.set_quota, 1 << 30)
+    s3, keys, started = s3_client(server.s3), [f"{number:02}.jpg" for number in range(30)], time.monotonic()
+    for key in keys:
+        s3.put_object(Bucket="slow", Key=key)
+    stored: list[str] = []
+
+    def count() -> int:
+        stored.extend(record_of(message)["s3"]["object"]["key"] for message in broker.receive())
+        return len(stored)
+
+    until("the events arrive", lambda: count() >= len(keys))
+    seconds = time.monotonic() - started
+    poll(lambda: count() > len(keys), 15)
+    assert sorted(stored) == keys and seconds > 10, (seconds, stored)
+    return f"{len(keys)} records in {seconds:.0f} s"
+
+
 class Load:
     """Overwrites a few keys. The size of each write is its sequence number for that key."""
 
@@ -194,8 +263,7 @@ class Load:
 
     def missing(self) -> set[tuple[str, int]]:
         for message in self.broker.receive():
-            body = message["body"]
-            (record,) = body[0]["Event"] if isinstance(body, list) else body["Records"]
+            record = record_of(message)
             if record["s3"]["bucket"]["name"] == "load":
                 self.events.append((record["s3"]["object"]["key"], record["s3"]["object"]["size"]))
         return set(self.writes) - set(self.events)
@@ -275,7 +343,8 @@ def connections(deployment: Deployment) -> str:
     return f"{count} cases"
 
 
-TESTS: dict[str, Callable[[Deployment], str]] = {test.__name__: test for test in (migration, replacement, crashes, connections)}
+TESTS: dict[str, Callable[[Deployment], str]] = {test.__name__: test for test in (migration, replacement, objects, oversized, quota, crashes, connections)}
+ONLY_WITH = {"objects": "redis", "quota": "kafka"}
 
 
 def test_broker(binary: str, name: str, tests: list[str]) -> list[bool]:
@@ -287,6 +356,8 @@ def test_broker(binary: str, name: str, tests: list[str]) -> list[bool]:
         broker = BROKERS[name](home, outer)
         broker.start()
         for test in (test for test in TESTS if test in tests):
+            if (test == "oversized" and not broker.limits_size) or ONLY_WITH.get(test, name) != name:
+                continue
             if test in ("replacement", "crashes") and not broker.keeps_all:
                 print(f"skipped: {name} {test}: the broker does not keep every event")
                 continue

@@ -10,7 +10,7 @@ from typing import Any
 
 from harness import until
 
-from .broker import HOST, LOGIN, PASSWORD, PORTS, USER, Broker, Case, Message
+from .broker import HOST, LOGIN, MAX_MESSAGE_BYTES, PASSWORD, PORTS, USER, Broker, Case, Message
 
 # Imported by name, so that the type check does not need them.
 kafka, mqtt, pika, redis = map(import_module, ("kafka", "paho.mqtt.client", "pika", "redis"))
@@ -42,10 +42,18 @@ class Kafka(Broker):
             ssl.truststore.location=ca.crt
             log.dirs={self.home}/kafka
             log.cleaner.enable=false
+            message.max.bytes={MAX_MESSAGE_BYTES}
             num.partitions=7""")
 
+    def java(self) -> list[str]:
+        return ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{os.environ['KAFKA_LIBS']}/*"]
+
+    def set_quota(self, bytes_per_second: int) -> None:
+        line = f"--bootstrap-server {HOST}:{self.open_port} --alter --add-config producer_byte_rate={bytes_per_second} --client minikv"
+        subprocess.run([*self.java(), "kafka.admin.ConfigCommand", *line.split()], check=True, capture_output=True)
+
     def start(self) -> None:
-        java = ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{os.environ['KAFKA_LIBS']}/*"]
+        java = self.java()
         if not self.consumer:
             self.configure()
             users = [f"--add-scram=SCRAM-SHA-{bits}=[name={USER},password={PASSWORD}]" for bits in (256, 512)]
@@ -92,6 +100,7 @@ class RabbitMq(Broker):
             ssl_cert_login_from = common_name
             auth_mechanisms.1 = PLAIN
             auth_mechanisms.2 = EXTERNAL
+            max_message_size = {MAX_MESSAGE_BYTES}
             default_user = {USER}
             default_pass = {PASSWORD}"""
         variables = {
@@ -106,7 +115,7 @@ class RabbitMq(Broker):
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "+S 1 -kernel inet_dist_use_interface {127,0,0,1}",
         }
         self.daemon = self.spawn(["/usr/lib/rabbitmq/bin/rabbitmq-server"], self.tls_port, variables)
-        self.channel = pika.BlockingConnection(pika.URLParameters(self.variables()["URL"] + "?heartbeat=0")).channel()
+        self.channel = pika.BlockingConnection(pika.URLParameters(f"amqp://{USER}:{PASSWORD}@{self.address}?heartbeat=0")).channel()
         self.channel.exchange_declare("events", "direct", durable=True)
         self.channel.queue_declare("events", durable=True)
         self.channel.queue_bind("events", "events", "uploads")
@@ -114,7 +123,8 @@ class RabbitMq(Broker):
 
     def variables(self) -> dict[str, str]:
         exchange = {"EXCHANGE": "events", "EXCHANGE_TYPE": "direct", "DURABLE": "on"}
-        return exchange | {"URL": f"amqp://{USER}:{PASSWORD}@{self.address}", "ROUTING_KEY": "uploads", "DELIVERY_MODE": "2"}
+        query = f"heartbeat=30&cacertfile={self.home}/ca.crt&certfile={self.home}/client.crt&keyfile={self.home}/client.key"
+        return exchange | {"URL": f"amqps://{USER}:{PASSWORD}@{HOST}:{self.tls_port}/?{query}", "ROUTING_KEY": "uploads", "DELIVERY_MODE": "2"}
 
     def options(self) -> dict[str, str]:
         return LOGIN | {"exchange": "events", "routing-key": "uploads"}
@@ -135,6 +145,7 @@ class RabbitMq(Broker):
 
 class Redis(Broker):
     kind, tls_scheme, format = "redis", "rediss", "access"
+    limits_size = False
 
     def start(self) -> None:
         line = f"""redis-server --bind {HOST} --port {self.port} --appendonly yes --appendfsync always --requirepass {PASSWORD}
@@ -166,6 +177,11 @@ class RedisHash(Redis):
     def start(self) -> None:
         super().start()
         self.fields: dict[str, str] = {}
+        self.client.config_set("requirepass", "")
+
+    def variables(self) -> dict[str, str]:
+        """MinIO ignores a user without a password."""
+        return super().variables() | {"USER": "unknown", "PASSWORD": ""}
 
     def receive(self) -> list[Message]:
         old, new = self.fields, self.client.hgetall("events")
@@ -177,6 +193,7 @@ class Mosquitto(Broker):
     """Acknowledges a message before it has saved it."""
 
     kind, tls_scheme, is_durable = "mqtt", "mqtts", False
+    limits_size = False
 
     def start(self) -> None:
         subprocess.run(["mosquitto_passwd", "-b", "-c", "passwords", USER, PASSWORD], cwd=self.home, check=True)

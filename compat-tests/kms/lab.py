@@ -91,6 +91,9 @@ class Store(Server):
     def warnings(self) -> str:
         return json.dumps(json.loads(self.run("status", "--json").stdout).get("failing_jobs", []))
 
+    def has_warnings(self) -> bool:
+        return self.warnings() != "[]"
+
     def warns(self, text: str) -> None:
         until(f"{self.name} warns of {text}", lambda: text in self.warnings(), interval=1)
 

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 
 from harness import until
+from kms import restarts
 from kms.lab import BUCKET, ROOT, Lab, Store, error_of
 from kms.vault import PAGE
 from manual.shell import block, blocks
@@ -278,6 +279,8 @@ TESTS = [
     store_moves_to_vault_and_back_through_an_outage,
     broken_vault_never_causes_a_new_key,
     tokens_are_renewed_and_replaced,
+    restarts.unusable_secret_id_is_reported_and_a_limited_one_is_not_spent,
+    restarts.replaced_files_are_checked,
     minio_key_name_keeps_working,
     new_cluster_never_stores_a_master_key,
     cluster_moves_while_a_node_is_offline,

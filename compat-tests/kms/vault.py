@@ -56,7 +56,8 @@ class Vault:
 
     def with_approle(self, options: str = "") -> dict[str, str]:
         role = "auth/approle/role/minikv"
-        self.shell(f"vault auth enable approle; vault write {role} token_policies=minikv {options}")
+        self.shell(f"vault auth enable approle; vault write {role} token_policies=minikv,lookup {options}")
+        self.shell(f"vault policy write lookup - <<END\n{block(PAGE, 'secret-id/lookup', 'hcl')}END")
         return self.address | {
             "MINIKV_VAULT_ROLE_ID": self.shell(f"vault read -field role_id {role}/role-id"),
             "MINIKV_VAULT_SECRET_ID": self.shell(f"vault write -f -field secret_id {role}/secret-id"),

@@ -7,15 +7,18 @@ use async_trait::async_trait;
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::uri::{AMQPUri, SASLMechanism};
-use lapin::{BasicProperties, Channel, Confirmation, Connection, ExchangeKind};
+use lapin::{BasicProperties, Channel, Confirmation, Connection, ErrorKind, ExchangeKind};
 use minikv_model::config::targets::TargetSettings;
-use minikv_service::outbound::broker::{BrokerConnection, BrokerError, BrokerTarget, EventMessage};
+use minikv_service::outbound::broker::{
+    BrokerConnection, BrokerError, BrokerTarget, Delivery, EventMessage,
+};
 use parking_lot::Mutex;
 
 use crate::{Connected, SocketTask, amqp_transport};
 
 const TRANSIENT: u8 = 1;
 const PERSISTENT: u8 = 2;
+const PRECONDITION_FAILED: u16 = 406;
 
 struct Amqp {
     connection: Connection,
@@ -86,26 +89,42 @@ impl Amqp {
     }
 }
 
+/// RabbitMQ closes only the channel, with a code that has other causes too.
+fn is_too_large(error: &lapin::Error) -> bool {
+    let ErrorKind::ProtocolError(error) = error.kind() else {
+        return false;
+    };
+    error.get_id() == PRECONDITION_FAILED
+        && error.get_message().as_str().contains("- message size ")
+}
+
 #[async_trait]
 impl BrokerConnection for Amqp {
-    async fn publish(&self, message: &EventMessage) -> Result<(), BrokerError> {
+    async fn publish(&self, message: &EventMessage) -> Result<Delivery, BrokerError> {
         let channel = self.channel().await?;
-        let confirmation = channel
-            .basic_publish(
-                self.settings.value("exchange").into(),
-                self.settings.value("routing-key").into(),
-                BasicPublishOptions {
-                    mandatory: self.settings.is_on("mandatory"),
-                    immediate: false,
-                },
-                &message.body(),
-                self.properties(message),
-            )
-            .await?;
-        match confirmation.await? {
+        let confirming = async {
+            channel
+                .basic_publish(
+                    self.settings.value("exchange").into(),
+                    self.settings.value("routing-key").into(),
+                    BasicPublishOptions {
+                        mandatory: self.settings.is_on("mandatory"),
+                        immediate: false,
+                    },
+                    &message.body(),
+                    self.properties(message),
+                )
+                .await?
+                .await
+        };
+        let confirmation = match confirming.await {
+            Err(error) if is_too_large(&error) => return Ok(Delivery::TooLarge),
+            result => result?,
+        };
+        match confirmation {
             Confirmation::Ack(None) => {
                 self.idle.lock().push(channel);
-                Ok(())
+                Ok(Delivery::Accepted)
             }
             Confirmation::Ack(Some(_)) => {
                 Err("no queue is bound to this exchange and routing key; bind one".into())

@@ -1,78 +1,84 @@
-//! Produces to a Kafka topic, and waits for all in-sync replicas.
+//! Produces to a Kafka topic: chooses the partition, finds its leader, and obeys quotas.
 //!
-//! Always true: an object's events go to the partition that MinIO chooses, so they stay in order
-//! across a migration.
+//! A broker enforces a quota by storing the record, naming a pause in its response, and ignoring the
+//! socket for that long.
+//!
+//! Always true:
+//! * an object's events go to the partition that MinIO chooses, so they stay in order across a
+//!   migration;
+//! * a socket has one request at a time, so no request waits behind another one's pause.
+//!
+//! Elsewhere: the requests (`kafka_socket`), waiting for a pause (`outbound::broker`).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use minikv_base::env::clock;
-use minikv_service::outbound::broker::{BrokerConnection, BrokerError, BrokerTarget, EventMessage};
-use rskafka::BackoffConfig;
-use rskafka::chrono::DateTime;
-use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandling};
-use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
-use rskafka::record::Record;
-use tokio::sync::OnceCell;
+use minikv_base::env::clock::{self, Instant};
+use minikv_service::outbound::broker::{
+    BrokerConnection, BrokerError, BrokerTarget, Delivery, EventMessage,
+};
+use parking_lot::Mutex;
+use rskafka::client::error::ProtocolError;
 
-use crate::{CLIENT_NAME, Connected};
+use crate::Connected;
+use crate::kafka_socket::{Address, KafkaSocket, Leaders};
 
-/// How long the library retries, for example while a partition elects a leader.
+/// How long to retry while a topic is created, or a partition elects a leader.
 const RETRY_TIME: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Gives up on a server that does not respond in time to try the next one.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_IDLE_SOCKETS: usize = 64;
 
 struct Kafka {
-    client: Client,
-    topic: String,
-    /// Never empty. Each is connected on first use.
-    partitions: Vec<OnceCell<PartitionClient>>,
+    target: BrokerTarget,
+    leaders: Mutex<Leaders>,
+    /// The most recently used one is last.
+    idle: Mutex<Vec<KafkaSocket>>,
 }
 
 pub async fn connect(target: &BrokerTarget) -> Connected {
-    let settings = &target.settings;
-    let mut builder = ClientBuilder::new(target.checked_servers().await?)
-        .client_id(CLIENT_NAME)
-        .backoff_config(BackoffConfig {
-            deadline: Some(RETRY_TIME),
-            ..BackoffConfig::default()
-        });
-    if let Some(tls) = &target.tls {
-        builder = builder.tls_config(tls.config().clone());
-    }
-    if let Some(username) = settings.get("username") {
-        let login = Credentials::new(username.to_owned(), settings.value("password").to_owned());
-        builder = builder.sasl_config(match settings.value("sasl") {
-            "scram-sha-256" => SaslConfig::ScramSha256(login),
-            "scram-sha-512" => SaslConfig::ScramSha512(login),
-            _ => SaslConfig::Plain(login),
-        });
-    }
-    let (client, topic) = (builder.build().await?, settings.value("topic"));
-    let mut count = partition_count(&client, topic).await?;
-    if count == 0 {
-        // Requesting a topic by name creates it, if the broker allows that.
-        client
-            .partition_client(topic, 0, UnknownTopicHandling::Retry)
-            .await
-            .map_err(|cause| format!("topic {topic} is missing or not accessible: {cause}"))?;
-        count = partition_count(&client, topic).await?;
-    }
-    if count == 0 {
-        return Err(format!("topic {topic} has no partitions yet").into());
-    }
+    let leaders = find_leaders(target).await?;
     Ok(Box::new(Kafka {
-        client,
-        topic: topic.to_owned(),
-        partitions: (0..count).map(|_| OnceCell::new()).collect(),
+        target: target.clone(),
+        leaders: Mutex::new(leaders),
+        idle: Mutex::default(),
     }))
 }
 
-async fn partition_count(client: &Client, name: &str) -> Result<usize, BrokerError> {
-    let topics = client.list_topics().await?;
-    Ok(topics
-        .iter()
-        .find(|topic| topic.name == name)
-        .map_or(0, |topic| topic.partitions.len()))
+/// Asks the configured servers in turn.
+async fn find_leaders(target: &BrokerTarget) -> Result<Leaders, BrokerError> {
+    let mut failure = "the URL has no server".into();
+    for server @ (host, port) in &target.settings.servers {
+        failure = match clock::timeout(SERVER_TIMEOUT, leaders_at(target, server)).await {
+            Ok(Ok(leaders)) => return Ok(leaders),
+            Ok(Err(error)) => error,
+            Err(_) => format!("{host}:{port} does not respond").into(),
+        };
+    }
+    Err(failure)
+}
+
+async fn leaders_at(target: &BrokerTarget, server: &Address) -> Result<Leaders, BrokerError> {
+    let socket = KafkaSocket::open(target, server).await?;
+    let (topic, started) = (target.settings.value("topic"), clock::now());
+    loop {
+        match socket.leaders(topic).await? {
+            Ok(leaders) => return Ok(leaders),
+            Err(error) if should_retry(error, started) => clock::sleep(RETRY_PAUSE).await,
+            Err(error) => {
+                return Err(format!("topic {topic} is missing or not accessible: {error}").into());
+            }
+        }
+    }
+}
+
+fn should_retry(error: ProtocolError, started: Instant) -> bool {
+    use ProtocolError::{LeaderNotAvailable, NotLeaderOrFollower, UnknownTopicOrPartition};
+    matches!(
+        error,
+        LeaderNotAvailable | NotLeaderOrFollower | UnknownTopicOrPartition
+    ) && started.elapsed() < RETRY_TIME
 }
 
 /// The magnitude of the key's FNV-1a hash as a signed number, modulo `count`.
@@ -83,26 +89,72 @@ fn partition_of(key: &str, count: usize) -> usize {
     hash.cast_signed().unsigned_abs() as usize % count
 }
 
+impl Kafka {
+    /// Returns the broker's error, or `None` if it stored the record.
+    async fn produce(&self, message: &EventMessage) -> Result<Option<ProtocolError>, BrokerError> {
+        let (partition, leader) = {
+            let leaders = self.leaders.lock();
+            let index = partition_of(&message.key, leaders.len());
+            (i32::try_from(index)?, leaders[index].clone())
+        };
+        let Some(leader) = leader else {
+            return Ok(Some(ProtocolError::LeaderNotAvailable));
+        };
+        if let Some(socket) = self.take_idle(&leader) {
+            match self.produce_on(socket, partition, message).await {
+                // Brokers close idle sockets.
+                Err(error) => tracing::debug!(%error, "a Kafka connection ended"),
+                response => return response,
+            }
+        }
+        let socket = KafkaSocket::open(&self.target, &leader).await?;
+        self.produce_on(socket, partition, message).await
+    }
+
+    fn take_idle(&self, leader: &Address) -> Option<KafkaSocket> {
+        let mut idle = self.idle.lock();
+        let index = idle
+            .iter()
+            .rposition(|socket| socket.address == *leader && socket.ready_at <= clock::now())?;
+        Some(idle.remove(index))
+    }
+
+    async fn produce_on(
+        &self,
+        mut socket: KafkaSocket,
+        partition: i32,
+        message: &EventMessage,
+    ) -> Result<Option<ProtocolError>, BrokerError> {
+        let topic = self.target.settings.value("topic");
+        let response = socket.produce(topic, partition, message).await?;
+        let mut idle = self.idle.lock();
+        if idle.len() == MAX_IDLE_SOCKETS {
+            idle.remove(0);
+        }
+        idle.push(socket);
+        Ok(response)
+    }
+}
+
 #[async_trait]
 impl BrokerConnection for Kafka {
-    async fn publish(&self, message: &EventMessage) -> Result<(), BrokerError> {
-        let index = partition_of(&message.key, self.partitions.len());
-        let number = i32::try_from(index)?;
-        let connect = || {
-            self.client
-                .partition_client(self.topic.clone(), number, UnknownTopicHandling::Retry)
-        };
-        let partition = self.partitions[index].get_or_try_init(connect).await?;
-        let record = Record {
-            key: Some(message.key.clone().into_bytes()),
-            value: Some(message.body()),
-            headers: BTreeMap::new(),
-            // Not the event's time, or the topic's retention could delete a late event at once.
-            timestamp: DateTime::UNIX_EPOCH + Duration::from_millis(clock::cluster_ms()),
-        };
-        partition
-            .produce(vec![record], Compression::NoCompression)
-            .await?;
-        Ok(())
+    async fn publish(&self, message: &EventMessage) -> Result<Delivery, BrokerError> {
+        let started = clock::now();
+        loop {
+            match self.produce(message).await? {
+                None => return Ok(Delivery::Accepted),
+                Some(ProtocolError::MessageTooLarge | ProtocolError::RecordListTooLarge) => {
+                    return Ok(Delivery::TooLarge);
+                }
+                Some(error) if should_retry(error, started) => clock::sleep(RETRY_PAUSE).await,
+                Some(error) => return Err(format!("Kafka rejected the event: {error}").into()),
+            }
+            let leaders = find_leaders(&self.target).await?;
+            *self.leaders.lock() = leaders;
+        }
+    }
+
+    fn paused_until(&self) -> Option<Instant> {
+        self.idle.lock().iter().map(|socket| socket.ready_at).max()
     }
 }

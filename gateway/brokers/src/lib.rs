@@ -8,6 +8,7 @@
 mod amqp;
 mod amqp_transport;
 mod kafka;
+mod kafka_socket;
 mod mqtt;
 mod nats;
 mod redis;

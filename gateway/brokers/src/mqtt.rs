@@ -12,7 +12,7 @@ use futures::future::{Either, select};
 use futures::{SinkExt, StreamExt};
 use minikv_base::env::{clock, random};
 use minikv_service::outbound::broker::{
-    BrokerConnection, BrokerError, BrokerTarget, EventMessage, Stream,
+    BrokerConnection, BrokerError, BrokerTarget, Delivery, EventMessage, Stream,
 };
 use rumqttc::{Codec, Connect, ConnectReturnCode, Packet, PubAck, PubComp, PubRel, Publish, QoS};
 use tokio::sync::{mpsc, oneshot};
@@ -112,13 +112,18 @@ async fn exchange(
 
 #[async_trait]
 impl BrokerConnection for Mqtt {
-    async fn publish(&self, message: &EventMessage) -> Result<(), BrokerError> {
+    async fn publish(&self, message: &EventMessage) -> Result<Delivery, BrokerError> {
         let (done, acknowledged) = oneshot::channel();
         let publish = Publish::new(&self.topic, self.qos, message.body());
+        let bytes = publish.size();
         self.requests
             .send((publish, done))
             .await
             .map_err(|_| CLOSED)?;
-        Ok(acknowledged.await.map_err(|_| CLOSED)?)
+        // MQTT 3.1.1 cannot reject a message, so a size limit looks like any other disconnect.
+        acknowledged.await.map_err(|_| {
+            format!("{CLOSED}; if this repeats, check that it allows packets of {bytes} bytes")
+        })?;
+        Ok(Delivery::Accepted)
     }
 }

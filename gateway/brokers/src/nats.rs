@@ -13,7 +13,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{Either, ready, select};
-use minikv_service::outbound::broker::{BrokerConnection, BrokerError, BrokerTarget, EventMessage};
+use minikv_service::outbound::broker::{
+    BrokerConnection, BrokerError, BrokerTarget, Delivery, EventMessage,
+};
 use serde_json::Value;
 use tokio::sync::{Mutex, broadcast};
 
@@ -21,6 +23,9 @@ use crate::{CLIENT_NAME, CLOSED, Connected};
 
 /// Gives up on an unreachable server in time to try the next one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// JetStream's error code for a message above the stream's `max_msg_size`.
+const MESSAGE_EXCEEDS_MAXIMUM: u64 = 10054;
 
 /// Errors that the server reports, and lost connections.
 type Failures = broadcast::Receiver<String>;
@@ -36,25 +41,31 @@ pub async fn connect(target: &BrokerTarget) -> Connected {
         }
         ready(())
     });
-    let servers = target.checked_servers().await?;
-    let servers: Vec<ServerAddr> = servers
-        .iter()
-        .map(|server| server.parse())
-        .collect::<Result<_, _>>()?;
-    let client = options.connect(servers).await?;
+    let client = open(target, options).await?;
     let subject = target.settings.value("subject").to_owned();
     if target.settings.is_on("jetstream") {
         return Ok(Box::new(JetStream {
+            target: target.clone(),
             client,
             subject,
             failures,
         }));
     }
     Ok(Box::new(CoreNats {
+        target: target.clone(),
         client,
         subject,
         failures: Mutex::new(Some(failures)),
     }))
+}
+
+async fn open(target: &BrokerTarget, options: ConnectOptions) -> Result<Client, BrokerError> {
+    let servers = target.checked_servers().await?;
+    let servers: Vec<ServerAddr> = servers
+        .iter()
+        .map(|server| server.parse())
+        .collect::<Result<_, _>>()?;
+    Ok(options.connect(servers).await?)
 }
 
 fn options(target: &BrokerTarget) -> Result<ConnectOptions, BrokerError> {
@@ -90,7 +101,21 @@ fn options(target: &BrokerTarget) -> Result<ConnectOptions, BrokerError> {
     Ok(options)
 }
 
+/// For a message above the `max_payload` that a connection knows. The limit may have been raised since
+/// then, so only a new connection is evidence.
+async fn check_limit(
+    target: &BrokerTarget,
+    message: &EventMessage,
+) -> Result<Delivery, BrokerError> {
+    let client = open(target, options(target)?).await?;
+    if message.body().len() > client.max_payload() {
+        return Ok(Delivery::TooLarge);
+    }
+    Err("the server's size limit has changed".into())
+}
+
 struct JetStream {
+    target: BrokerTarget,
     client: Client,
     subject: String,
     failures: Failures,
@@ -98,7 +123,7 @@ struct JetStream {
 
 #[async_trait]
 impl BrokerConnection for JetStream {
-    async fn publish(&self, message: &EventMessage) -> Result<(), BrokerError> {
+    async fn publish(&self, message: &EventMessage) -> Result<Delivery, BrokerError> {
         let mut failures = self.failures.resubscribe();
         let request = self
             .client
@@ -111,25 +136,34 @@ impl BrokerConnection for JetStream {
                 )
                 .into())
             }
+            Either::Left((Err(error), _))
+                if error.kind() == RequestErrorKind::MaxPayloadExceeded =>
+            {
+                check_limit(&self.target, message).await
+            }
             Either::Left((reply, _)) => check_stored(&reply?.payload),
             Either::Right((failure, _)) => Err(failure.as_deref().unwrap_or(CLOSED).into()),
         }
     }
 }
 
-fn check_stored(reply: &[u8]) -> Result<(), BrokerError> {
+fn check_stored(reply: &[u8]) -> Result<Delivery, BrokerError> {
     match serde_json::from_slice::<Value>(reply) {
+        Ok(reply) if reply["error"]["err_code"] == MESSAGE_EXCEEDS_MAXIMUM => {
+            Ok(Delivery::TooLarge)
+        }
         Ok(reply) if !reply["error"].is_null() => Err(format!(
             "JetStream rejected the event: {}",
             reply["error"]["description"]
         )
         .into()),
-        Ok(reply) if reply["stream"].is_string() && reply["seq"].is_u64() => Ok(()),
+        Ok(reply) if reply["stream"].is_string() && reply["seq"].is_u64() => Ok(Delivery::Accepted),
         _ => Err("a subscriber other than JetStream replied to the event".into()),
     }
 }
 
 struct CoreNats {
+    target: BrokerTarget,
     client: Client,
     subject: String,
     /// An error does not identify its message, so one is sent at a time. `None` after a failure.
@@ -167,12 +201,29 @@ impl CoreNats {
 
 #[async_trait]
 impl BrokerConnection for CoreNats {
-    async fn publish(&self, message: &EventMessage) -> Result<(), BrokerError> {
+    async fn publish(&self, message: &EventMessage) -> Result<Delivery, BrokerError> {
+        let body = message.body();
+        if body.len() > self.client.max_payload() {
+            return check_limit(&self.target, message).await;
+        }
         let mut turn = self.failures.lock().await;
         let mut failures = turn.take().ok_or("an earlier event was not accepted")?;
-        self.publish_alone(message.body().into(), &mut failures)
-            .await?;
+        self.publish_alone(body.into(), &mut failures).await?;
         *turn = Some(failures);
-        Ok(())
+        Ok(Delivery::Accepted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn oversized_message_is_dropped_but_a_full_stream_is_retried() {
+        let rejected = |code: u64| {
+            check_stored(format!(r#"{{"error":{{"err_code":{code}}}}}"#).as_bytes()).ok()
+        };
+        assert_eq!(rejected(10054), Some(Delivery::TooLarge));
+        assert_eq!(rejected(10077), None);
     }
 }

@@ -3,7 +3,9 @@
 
 use async_trait::async_trait;
 use minikv_model::object::s3_event::EventName;
-use minikv_service::outbound::broker::{BrokerConnection, BrokerError, BrokerTarget, EventMessage};
+use minikv_service::outbound::broker::{
+    BrokerConnection, BrokerError, BrokerTarget, Delivery, EventMessage,
+};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, RedisConnectionInfo};
 use serde_json::json;
@@ -66,11 +68,11 @@ impl Redis {
 
 #[async_trait]
 impl BrokerConnection for Redis {
-    async fn publish(&self, message: &EventMessage) -> Result<(), BrokerError> {
+    async fn publish(&self, message: &EventMessage) -> Result<Delivery, BrokerError> {
         let mut connection = self.connection.clone();
         self.command(message)
             .query_async::<i64>(&mut connection)
             .await?;
-        Ok(())
+        Ok(Delivery::Accepted)
     }
 }

@@ -215,6 +215,9 @@ fn state(details: &TargetDetails) -> String {
             to_the_second(last)
         ));
     }
+    if let Some(dropped) = &details.dropped {
+        notes.push(format!("events dropped as too large: {}, last at {} ({} bytes, for {}); raise the target's size limit", dropped.count, to_the_second(&dropped.last_time), dropped.last_bytes, dropped.last_key.escape_debug()));
+    }
     if !details.unsent_events.is_empty() {
         notes.push(format!(
             "selected by rules, but never sent: {}",

@@ -63,12 +63,13 @@ function readTarget(type, fields, target) {
  * @param {any} target
  */
 function describe(type, target) {
-  const { options, secrets, rules, blocked_rules: blocked, waiting_since: since, error, gaps, last_gap: lastGap } = target;
+  const { options, secrets, rules, blocked_rules: blocked, waiting_since: since, error, gaps, last_gap: lastGap, dropped } = target;
   return [
     ["Status", html`<${Tag} text=${error ? "Failing" : since ? "Delivering" : "No pending events"} kind=${error ? "bad" : ""} />`],
     ["Lag", since && elapsed(since)],
     ["Error", error],
     ["Lost events", lastGap && `${counted(gaps, "time")}, most recently on ${exactTime(lastGap)}`],
+    ["Dropped as too large", dropped && `${counted(dropped.count, "event")}, most recently for ${dropped.last_key} on ${exactTime(dropped.last_time)}`],
     ["Type", type.label],
     ["URL", target.url],
     ["ARN", target.arn],

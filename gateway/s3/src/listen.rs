@@ -23,6 +23,7 @@ use http::{HeaderValue, Method, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use minikv_model::auth::canonical;
+use minikv_model::object::event_object::EventObject;
 use minikv_model::object::s3_event::{EventName, KeyForm, S3Event, is_event};
 use minikv_service::ops::{
     self, Changes, ObjectChange, OpContext, UnboundedResponse, WatchObjects,
@@ -113,13 +114,14 @@ async fn begin(
     let told = stream::unfold(watch, move |mut watch| {
         let ctx = ctx.clone();
         async move {
+            let mut objects = Vec::new();
             // An error also ends the response. The client then reconnects and gets the reason.
-            let changes = watch.next(&ctx).await.ok()??;
-            Some((changes, watch))
+            let changes = watch.next_with(&ctx, Some(&mut objects)).await.ok()??;
+            Some(((changes, objects), watch))
         }
     });
-    let told = told.map(move |changes| {
-        let lines = wanted.tell(&changes, &region);
+    let told = told.map(move |(changes, objects)| {
+        let lines = wanted.tell(&changes, &objects, &region);
         Ok::<_, Infallible>(Frame::data(lines))
     });
     let body = s3s::Body::http_body_unsync(StreamBody::new(told));
@@ -145,10 +147,10 @@ fn bucket_of(hosts: &Hosts, path: &str, call: &S3Call) -> Result<BucketRef, Wire
 
 impl EventFilter {
     /// Returns output even if no change matches, so that the connection is never idle for long.
-    fn tell(&self, changes: &Changes, region: &str) -> Bytes {
+    fn tell(&self, changes: &Changes, objects: &[EventObject], region: &str) -> Bytes {
         let mut lines = String::new();
-        for found in &changes.changes {
-            if let Some(record) = self.record(changes, found, region) {
+        for (found, object) in changes.changes.iter().zip(objects) {
+            if let Some(record) = self.record(changes, found, object, region) {
                 lines += &json!({ "Records": [record] }).to_string();
                 lines.push('\n');
             }
@@ -161,7 +163,13 @@ impl EventFilter {
     }
 
     /// Returns `None` if the change does not match the filter.
-    fn record(&self, changes: &Changes, found: &ObjectChange, region: &str) -> Option<Value> {
+    fn record(
+        &self,
+        changes: &Changes,
+        found: &ObjectChange,
+        object: &EventObject,
+        region: &str,
+    ) -> Option<Value> {
         let name = EventName::of(&found.change).filter(|name| self.wants(*name))?;
         if !found.change.key.ends_with(self.suffix.as_bytes()) {
             return None;
@@ -176,7 +184,7 @@ impl EventFilter {
             version: version.as_deref(),
             rule: "",
         };
-        Some(event.record(KeyForm::Plain))
+        Some(event.record_with(KeyForm::Plain, object))
     }
 
     /// MinIO reports lifecycle deletions as removals, and `mc watch` has no separate event name for

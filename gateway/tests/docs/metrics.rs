@@ -98,7 +98,7 @@ const TOPICS: [Topic; 15] = [
             ),
             (
                 "Events were lost in the last 24 hours",
-                "increase(minikv_notification_gaps_total[1d]) > 0",
+                "increase(minikv_notification_gaps_total[1d]) > 0 or increase(minikv_notification_dropped_events_total[1d]) > 0",
             ),
         ],
     ),

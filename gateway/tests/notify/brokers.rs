@@ -19,7 +19,7 @@ fn restart(world: World, variables: &[(&str, &str)]) -> World {
     World { home, server, root }
 }
 
-fn accept(listener: &TcpListener) -> TcpStream {
+pub fn accept(listener: &TcpListener) -> TcpStream {
     listener.set_nonblocking(true).unwrap();
     let started = Instant::now();
     loop {

@@ -68,3 +68,39 @@ fn event_names_its_method_requester_and_metadata() {
         *world.root.access_key
     );
 }
+
+#[test]
+fn event_has_the_size_and_headers_that_clients_see() {
+    let (world, receiver) = (World::start(), Receiver::start());
+    world.define("hooks", &receiver.url());
+    world.rules(&[("hooks", &format!("{ALL}<Event>s3:ObjectTagging:*</Event>"))]);
+    assert_eq!(world.s3("PUT", "/photos?policy", PUBLIC).0, 204);
+    world.run(&["bucket", "compression", "photos", "zstd"]);
+    let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
+    for (key, size, header, is_shown) in [
+        ("compressed", 300_000, ("cache-control", "no-cache"), true),
+        (
+            "encrypted",
+            5,
+            ("x-amz-server-side-encryption", "AES256"),
+            false,
+        ),
+        ("encoded", 1, ("content-encoding", "gzip"), true),
+    ] {
+        let path = format!("/photos/{key}");
+        assert_eq!(
+            http(&world.server.s3, "PUT", &path, &[header], &vec![0; size]).0,
+            200
+        );
+        world.put(&format!("{path}?tagging"), tags);
+        receiver.expect(&[&format!("ObjectTagging:Put {key}")]);
+        for sent in receiver.sent().iter().rev().take(2) {
+            let object = &sent.body["Records"][0]["s3"]["object"];
+            assert_eq!(object["size"], size, "{}", sent.event());
+            assert_eq!(
+                object["userMetadata"][header.0].as_str(),
+                is_shown.then_some(header.1)
+            );
+        }
+    }
+}

@@ -7,6 +7,7 @@ use crate::process::signed;
 
 mod brokers;
 mod details;
+mod kafka;
 mod manual;
 mod proxies;
 mod rules;
@@ -190,4 +191,44 @@ fn failing_receiver_blocks_nothing_and_is_reported() {
     }
     dead.answer(200);
     dead.expect(&["ObjectCreated:Put 0", "ObjectCreated:Put 19"]);
+}
+
+#[test]
+fn oversized_event_is_reported_and_does_not_block_later_ones() {
+    let (world, receiver) = (World::start(), Receiver::start());
+    receiver.answer(413);
+    world.define("hooks", &receiver.url());
+    world.rules(&[("hooks", ALL)]);
+    let key = "k".repeat(500);
+    world.put(&format!("/photos/{key}"), "x");
+    let metrics = || process::all_metrics(world.home.path(), &world.server);
+    let wait_for = |counter: &str| {
+        let (started, series) = (
+            std::time::Instant::now(),
+            format!("{counter}{{target=\"hooks\"}} "),
+        );
+        while metrics()
+            .split_once(&series)
+            .is_none_or(|(_, value)| value.starts_with('0'))
+        {
+            assert!(started.elapsed().as_secs() < 60, "{counter} stays 0");
+            std::thread::sleep(std::time::Duration::from_millis(50));
+        }
+    };
+    wait_for("dropped_events_total");
+    world.put("/photos/small", "x");
+    wait_for("failed_requests_total");
+    assert!(metrics().contains("delivered_events_total{target=\"hooks\"} 0"));
+    receiver.answer(200);
+    world.delete(&format!("/photos/{key}"));
+    receiver.expect(&[
+        "ObjectCreated:Put small",
+        &format!("ObjectRemoved:Delete {key}"),
+    ]);
+    assert_eq!(receiver.sent().len(), 2);
+    let world = world.kill_and_start();
+    assert_eq!(
+        world.target("hooks")["dropped"]["last_key"],
+        format!("photos/{key}")
+    );
 }

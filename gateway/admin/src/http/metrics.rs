@@ -56,6 +56,8 @@ pub async fn scrape(State(state): State<Arc<HttpState>>, headers: HeaderMap) -> 
     state.metrics.traces(state.requests.counts());
     let delivered = state.operations.outbound().delivered();
     state.metrics.notifications(&delivered);
+    let dropped = minikv_service::outbound::dropped::counts(state.operations.outbound());
+    state.metrics.dropped_events(dropped);
     let replicated = state.operations.replications();
     let now_ms = state.operations.now_ms();
     state.metrics.replication(&replicated.counted(now_ms));

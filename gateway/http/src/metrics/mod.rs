@@ -292,6 +292,11 @@ impl Metrics {
         self.notifications.set(targets);
     }
 
+    #[doc(hidden)]
+    pub fn dropped_events(&self, counts: Vec<(String, u64)>) {
+        self.notifications.set_dropped(counts);
+    }
+
     pub fn replication(&self, sites: &[Replicated]) {
         // As in `notifications`.
         let _registry = self.registry.lock();

@@ -28,6 +28,7 @@ struct Target {
 pub(super) struct Notifications {
     delivered: Family<Target, Counter>,
     failed: Family<Target, Counter>,
+    dropped: Family<Target, Counter>,
     gaps: Family<Target, Counter>,
     lag: Family<Target, Gauge<f64, AtomicU64>>,
 }
@@ -56,6 +57,12 @@ impl Notifications {
                 "Failed requests to the target; these are retried",
                 Family::default(),
             ),
+            dropped: register(
+                registry,
+                "notification_dropped_events",
+                "Events dropped because the target rejected them as too large",
+                Family::default(),
+            ),
             gaps: register(
                 registry,
                 "notification_gaps",
@@ -68,6 +75,13 @@ impl Notifications {
                 "Age of the oldest event not yet delivered to the target",
                 Family::default(),
             ),
+        }
+    }
+
+    pub fn set_dropped(&self, counts: Vec<(String, u64)>) {
+        for (target, count) in counts {
+            let counter = self.dropped.get_or_create(&Target { target });
+            counter.inner().store(count, Ordering::Relaxed);
         }
     }
 

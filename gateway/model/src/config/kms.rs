@@ -18,10 +18,11 @@ use super::minio::table::unquoted;
 use super::settings::{settings, spelled_as};
 use super::sources::Origins;
 use super::values::SettingValues;
-use super::{Config, Secret, home, kubernetes};
-use crate::object::encryption::keys::MasterKey;
+use super::{Config, Secret, home, kubernetes, minio, text_file};
+use crate::object::encryption::keys::{MasterKey, MasterKeyId};
 use crate::object::encryption::ring::is_name;
 use crate::object::encryption::stored_ring::{TransitKey, is_vault_path};
+use crate::object::text::Syntax;
 
 pub const STATIC_KEY: &str = "MINIO_KMS_SECRET_KEY";
 pub const PREVIOUS_STATIC_KEY: &str = "MINIKV_KMS_PREVIOUS_SECRET_KEY";
@@ -40,6 +41,8 @@ pub struct KmsSettings {
     pub static_key: Option<StaticKey>,
     /// Static keys that are used only for a ring that they already protect.
     pub previous_keys: Vec<MasterKey>,
+    /// The files of static keys, and the key that each held at startup.
+    pub key_files: Vec<(PathBuf, MasterKeyId)>,
     pub vault: Option<VaultSettings>,
 }
 
@@ -111,6 +114,10 @@ impl KmsSettings {
         let previous = static_key(environment, PREVIOUS_STATIC_KEY)?;
         Ok(KmsSettings {
             static_key: current,
+            key_files: [STATIC_KEY, PREVIOUS_STATIC_KEY]
+                .into_iter()
+                .filter_map(|variable| key_file(environment, variable))
+                .collect(),
             previous_keys: previous
                 .into_iter()
                 .chain(overridden)
@@ -131,15 +138,39 @@ fn static_key(environment: &Environment, variable: &str) -> Result<Option<Static
         return Ok(None);
     };
     let text = zeroize::Zeroizing::new(text);
-    let parsed = unquoted(&text).split_once(':').and_then(|(name, key)| {
-        let key = MasterKey::parse(key).filter(|_| is_name(name))?;
-        Some(StaticKey {
-            name: name.to_owned(),
-            key,
-        })
-    });
     let rule = "it must be NAME:KEY, where NAME is 1 to 64 letters, digits, `-`, `_` or `.`, and KEY is 32 bytes in base64";
-    parsed.map(Some).ok_or_else(|| invalid("kms", origin, rule))
+    parse_static_key(&text)
+        .map(Some)
+        .ok_or_else(|| invalid("kms", origin, rule))
+}
+
+fn parse_static_key(text: &str) -> Option<StaticKey> {
+    let (name, key) = unquoted(text).split_once(':')?;
+    Some(StaticKey {
+        name: name.to_owned(),
+        key: MasterKey::parse(key).filter(|_| is_name(name))?,
+    })
+}
+
+/// `None` also for a pipe, which cannot be read again. `static_key` reports errors.
+fn key_file(environment: &Environment, variable: &str) -> Option<(PathBuf, MasterKeyId)> {
+    let variable = format!("{variable}_FILE");
+    let path = minio::files::path_of(&variable, environment.get(&variable)?)?;
+    let path = home::expand(&variable, &path, environment).ok()?;
+    static_key_in(&path).map(|id| (path, id))
+}
+
+/// The key that a regular file holds now.
+pub fn static_key_in(path: &Path) -> Option<MasterKeyId> {
+    if !path.is_file() {
+        return None;
+    }
+    let text = text_file::read(path, Syntax::Plain).ok()?;
+    Some(
+        parse_static_key(text.trim_end_matches(['\r', '\n']))?
+            .key
+            .id(),
+    )
 }
 
 fn reject_unknown_variables(environment: &Environment) -> Result<(), ConfigError> {

@@ -8,6 +8,7 @@
 use minikv_base::types::KeyChange;
 use serde_json::{Value, json};
 
+use super::event_object::EventObject;
 use super::notification::{ALL, NotificationRule};
 use super::s3_event::{EventName, KeyForm, S3Event};
 
@@ -79,8 +80,8 @@ pub fn wants(rule: &NotificationRule, event: EventName, change: &KeyChange) -> b
 
 /// One element of `Records`. What the change feed does not record is empty, because consumers with a
 /// fixed schema require the fields.
-pub fn record(event: &S3Event<'_>) -> Value {
-    let mut record = event.record(KeyForm::Escaped);
+pub fn record(event: &S3Event<'_>, object: &EventObject) -> Value {
+    let mut record = event.record_with(KeyForm::Escaped, object);
     let principal = record["userIdentity"]["principalId"].clone();
     let address = record["requestParameters"]["sourceIPAddress"].take();
     record["eventVersion"] = "2.0".into();

@@ -12,12 +12,11 @@ use std::borrow::Cow;
 
 use minikv_base::types::preserved::Preserved;
 use minikv_base::types::{ChangeCause, ChangeKind, KeyChange};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::dates::rfc3339;
-use super::metadata;
+use super::event_object::EventObject;
 use super::percent::{COMPONENT, form_encode};
-use super::record::ObjectRecord;
 use super::requester::{Requester, WriteMethod};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -136,6 +135,12 @@ pub struct S3Event<'a> {
 impl S3Event<'_> {
     /// Builds one element of the `Records` array.
     pub fn record(&self, form: KeyForm) -> Value {
+        self.record_with(form, &EventObject::from_change(self.change))
+    }
+
+    /// Like `record`, with details that the change may lack.
+    #[doc(hidden)]
+    pub fn record_with(&self, form: KeyForm, details: &EventObject) -> Value {
         let key = String::from_utf8_lossy(&self.change.key);
         let key = match form {
             KeyForm::Plain => key,
@@ -144,22 +149,9 @@ impl S3Event<'_> {
         let mut object = json!({ "key": key, "sequencer": self.change.revision.to_string() });
         let has_content = matches!(self.change.kind, ChangeKind::Put | ChangeKind::Tags);
         if has_content {
-            object["size"] = self.change.size.into();
             object["eTag"] = (&*self.change.etag).into();
         }
-        if let Some(record) = self.object_record() {
-            let content_type = record.headers.content_type.as_deref();
-            let content_type = content_type.unwrap_or(metadata::DEFAULT_TYPE);
-            let mut entries = Map::from_iter([("content-type".to_owned(), content_type.into())]);
-            entries.extend(
-                record
-                    .metadata
-                    .by_minio_name()
-                    .map(|(name, value)| (name, value.into())),
-            );
-            object["contentType"] = content_type.into();
-            object["userMetadata"] = entries.into();
-        }
+        details.write_to(&mut object);
         let requester = Requester::decode(&self.change.origin);
         let address = requester.address.map(|address| address.to_string());
         let preserved = Preserved::read(&self.change.origin).and_then(|preserved| preserved.id);
@@ -188,13 +180,6 @@ impl S3Event<'_> {
                 "object": object,
             },
         })
-    }
-
-    /// `None` if the change has no record. An unreadable record is reported when the object is
-    /// read, and must not block events.
-    fn object_record(&self) -> Option<ObjectRecord> {
-        let meta = &self.change.meta;
-        (!meta.is_empty()).then(|| ObjectRecord::decode(meta).ok())?
     }
 
     /// The body of a request to a webhook, with the two fields that MinIO adds.

@@ -16,7 +16,7 @@ use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_service::ops::{OpContext, stored_secrets};
 use minikv_state::cluster_version::EXTERNAL_KMS;
 
-use super::{Kms, RETRY_INTERVAL};
+use super::{Kms, KmsError, RETRY_INTERVAL, VaultError};
 use crate::cluster::keyring_sync;
 use crate::keyring;
 
@@ -49,30 +49,50 @@ pub(crate) async fn run(kms: Arc<Kms>, kv: Kv, ops: OpContext, data_dir: Option<
     };
     loop {
         let ring = state.ops.ring();
-        let pause = match job.report(state.check(&ring.stored()).await) {
-            Some(()) => CHECK_INTERVAL,
-            None => RETRY_INTERVAL,
+        let stored = ring.stored();
+        let (result, pause) = match state.follow_ring(&stored).await {
+            Ok(()) => (state.check(&stored).await, CHECK_INTERVAL),
+            Err(error) => (Err(error), RETRY_INTERVAL),
         };
+        job.report(result);
         let checked = clock::now();
         while checked.elapsed() < pause && Arc::ptr_eq(&ring, &state.ops.ring()) {
+            clock::sleep(TICK).await;
             if let Some(vault) = &state.kms.vault {
                 vault.renew_token().await;
+                // Nothing else may be renewing the new token.
+                if vault.token_has_changed() {
+                    break;
+                }
             }
-            clock::sleep(TICK).await;
         }
     }
 }
 
 impl KmsJob {
-    async fn check(&mut self, ring: &StoredRing) -> Result<(), JobError> {
+    async fn follow_ring(&mut self, ring: &StoredRing) -> Result<(), JobError> {
         if let Some(why) = self.kms.unlock_error() {
             return Err(JobError::persistent(format!(
                 "encrypted objects are unavailable: {why}"
             )));
         }
         if ring.kms.is_some() {
-            self.probe(ring).await?;
+            if self.verified.as_ref() != Some(ring) {
+                self.kms.verify(ring).await.map_err(restart_warning)?;
+                (self.verified, self.clean_searches) = (Some(ring.clone()), 0);
+            }
             self.complete_move(ring).await?;
+        }
+        Ok(())
+    }
+
+    async fn check(&self, ring: &StoredRing) -> Result<(), JobError> {
+        // Vault retires the oldest ciphertext first.
+        if let Some(oldest) = ring.versions().find_map(|version| version.protected()) {
+            self.kms
+                .check_restart(oldest)
+                .await
+                .map_err(restart_warning)?;
         }
         match self.kms.configured_key() {
             Some(key) if ring.kms.as_ref() != Some(&key) || ring.has_plain_keys() => {
@@ -82,23 +102,6 @@ impl KmsJob {
             }
             _ => Ok(()),
         }
-    }
-
-    async fn probe(&mut self, ring: &StoredRing) -> Result<(), JobError> {
-        let failed = |error| {
-            JobError::persistent(format!(
-                "encrypted objects would be unavailable after a restart: {error}"
-            ))
-        };
-        // Vault retires the oldest ciphertext first.
-        let oldest = ring.versions().next();
-        if self.verified.as_ref() != Some(ring) {
-            self.kms.verify(ring).await.map_err(failed)?;
-            (self.verified, self.clean_searches) = (Some(ring.clone()), 0);
-        } else if let Some(oldest) = oldest {
-            self.kms.decrypt(oldest).await.map_err(failed)?;
-        }
-        Ok(())
     }
 
     async fn complete_move(&mut self, ring: &StoredRing) -> Result<(), JobError> {
@@ -117,6 +120,16 @@ impl KmsJob {
         }
         remove_saved_copies(data_dir, ring)
     }
+}
+
+fn restart_warning(error: KmsError) -> JobError {
+    let verb = match error {
+        KmsError::Vault(VaultError::Unverified(_)) => "may",
+        _ => "would",
+    };
+    JobError::persistent(format!(
+        "encrypted objects {verb} be unavailable after a restart: {error}"
+    ))
 }
 
 /// A mirror saves the old file if a crash or a missing drive kept it from being replaced everywhere.

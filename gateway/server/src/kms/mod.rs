@@ -14,11 +14,14 @@ mod tests;
 mod vault;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
 use minikv_model::config::ConfigError;
-use minikv_model::config::kms::{KmsSettings, PREVIOUS_STATIC_KEY, STATIC_KEY, VAULT_ADDR_NAMES};
+use minikv_model::config::kms::{
+    KmsSettings, PREVIOUS_STATIC_KEY, STATIC_KEY, VAULT_ADDR_NAMES, static_key_in,
+};
 use minikv_model::object::encryption::keys::{MasterKey, MasterKeyId};
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_model::object::encryption::stored_ring::{KeyVersion, KmsKey, ProtectedKey, StoredRing};
@@ -40,6 +43,10 @@ pub enum KmsError {
     NoStaticKey(MasterKeyId),
     #[error("the entry of master key {0} is damaged; restore the key ring from a copy")]
     Damaged(MasterKeyId),
+    #[error(
+        "{0} is unreadable, or no longer holds the static key with ID {1}; restore it, or set {PREVIOUS_STATIC_KEY} to that key"
+    )]
+    KeyFile(PathBuf, MasterKeyId),
     #[error(transparent)]
     Vault(#[from] VaultError),
 }
@@ -121,7 +128,24 @@ impl Kms {
         Ok(version)
     }
 
-    /// Succeeds if a restart could load every key.
+    /// Succeeds if a new process with the same settings could decrypt `stored`.
+    async fn check_restart(&self, stored: &ProtectedKey) -> Result<(), KmsError> {
+        match &stored.kms {
+            KmsKey::Vault(key) => Ok(self.vault()?.check_restart(key, &stored.ciphertext).await?),
+            KmsKey::Static(id) => {
+                let files = &self.settings.key_files;
+                let is_in_a_file = files
+                    .iter()
+                    .any(|(path, _)| static_key_in(path) == Some(*id));
+                match files.iter().find(|(_, held)| held == id) {
+                    Some((path, _)) if !is_in_a_file => Err(KmsError::KeyFile(path.clone(), *id)),
+                    _ => Ok(()),
+                }
+            }
+        }
+    }
+
+    /// Succeeds if this process can decrypt every key.
     pub(crate) async fn verify(&self, ring: &StoredRing) -> Result<(), KmsError> {
         for key in &ring.keys {
             for version in &key.versions {

@@ -82,3 +82,20 @@ async fn cluster_accepts_only_protection_that_the_server_can_decrypt() {
     assert_eq!(read_stored(&file).unwrap(), Some(merged));
     node.shutdown(Duration::from_secs(10)).await;
 }
+
+#[tokio::test]
+async fn replaced_static_key_file_fails_the_restart_check() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let write_key = || std::fs::write(&file, format!("main:{}\n", *new_key().text())).unwrap();
+    write_key();
+    let variables = [("MINIO_KMS_SECRET_KEY_FILE", file.path().to_str().unwrap())];
+    let kms = Kms::new(kms_settings(None, &Environment::of(&variables), None).unwrap()).unwrap();
+    let ring = kms.new_ring("main").await.unwrap();
+    let stored = ring.keys[0].versions[0].protected().unwrap();
+    kms.check_restart(stored).await.unwrap();
+    write_key();
+    assert!(matches!(
+        kms.check_restart(stored).await,
+        Err(KmsError::KeyFile(..))
+    ));
+}

@@ -3,10 +3,17 @@
 //! Always true:
 //! * every request ends within `TIMEOUT`, and no redirect is followed;
 //! * errors contain no token, credential or key.
+//!
+//! Elsewhere: whether a restart could log in (`restart`).
+
+mod restart;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +37,10 @@ use tokio::sync::Mutex;
 
 /// For one request, including its retries.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// By default, Vault locks a role out after five failed logins, and forgets them after 15 minutes.
+const REJECTION_PAUSE: Duration = Duration::from_secs(16 * 60);
+/// The messages of current and older versions of Vault.
+const INVALID_SECRET_ID: [&str; 2] = ["invalid role or secret", "invalid secret"];
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 const MAX_MESSAGE_CHARS: usize = 300;
 
@@ -49,6 +60,16 @@ pub enum VaultError {
     Credential(PathBuf, io::Error),
     #[error("Vault has no transit key {0}; for a new key ring, create it: vault write -f {0}")]
     NoKey(String),
+    #[error("the Vault credential file {0} is empty")]
+    EmptyCredential(PathBuf),
+    #[error(
+        "the AppRole secret ID has expired, is used up, or does not belong to the role ID; issue a new one (a rejected one is retried only every 16 minutes)"
+    )]
+    InvalidSecretId,
+    #[error("cannot check the AppRole secret ID, because a login could use it up: {0}")]
+    Unverified(String),
+    #[error(transparent)]
+    Settings(Box<ConfigError>),
 }
 
 impl VaultError {
@@ -74,14 +95,22 @@ impl VaultError {
 
 pub(super) struct Vault {
     settings: VaultSettings,
-    client: OutboundClient,
+    client: parking_lot::Mutex<Arc<OutboundClient>>,
     session: Mutex<Option<Session>>,
+    /// The last AppRole login that had invalid credentials, and its time.
+    rejected: parking_lot::Mutex<Option<(SecretString, Instant)>>,
+    checks: parking_lot::Mutex<restart::Checks>,
 }
 
+#[derive(Clone)]
 struct Session {
     token: SecretString,
     /// `None` if the token cannot be renewed.
     renew_at: Option<Instant>,
+    /// The name and ID of the AppRole that logged in.
+    role: Option<(String, SecretString)>,
+    /// How long Vault stores the token unless it is revoked. `None` if the login stored none.
+    lease: Option<Duration>,
 }
 
 impl Vault {
@@ -100,16 +129,11 @@ impl Vault {
                 "{VAULT_ADDR_NAMES} does not use https, so master keys cross the network in plain text"
             );
         }
-        let trusted = match &settings.ca_cert {
-            None => Trusted::system(),
-            Some((path, origin)) => text_file::read(path, Syntax::Plain)
-                .map_err(|cause| format!("cannot read {}: {cause}", path.display()))
-                .and_then(|pem| Trusted::of_pem(&pem, VAULT_CACERT))
-                .map_err(|why| invalid(VAULT_CACERT, origin.clone(), why))?,
-        };
         Ok(Vault {
+            client: new_client(&settings, url)?.into(),
             settings,
-            client: OutboundClient::with(url, Connector::trusting(trusted)),
+            rejected: parking_lot::Mutex::default(),
+            checks: parking_lot::Mutex::default(),
             session: Mutex::default(),
         })
     }
@@ -198,17 +222,19 @@ impl Vault {
                 result => return result,
             }
         }
-        let session = session.insert(self.log_in().await?);
+        let session = session.insert(self.log_in(&self.settings.auth).await?);
         self.send(path, body, Some(&session.token)).await
     }
 
-    async fn log_in(&self) -> Result<Session, VaultError> {
-        let (mount, body) = match &self.settings.auth {
+    async fn log_in(&self, auth: &VaultAuth) -> Result<Session, VaultError> {
+        let (mount, body) = match auth {
             VaultAuth::Token(token) => {
                 // The first renewal reveals the token's lifetime.
                 return Ok(Session {
                     token: read(token)?,
                     renew_at: Some(clock::now()),
+                    role: None,
+                    lease: None,
                 });
             }
             VaultAuth::AppRole {
@@ -227,14 +253,44 @@ impl Vault {
                 json!({ "role": role, "jwt": read(token)?.expose_secret() }),
             ),
         };
-        let response = self
-            .send(&format!("auth/{mount}/login"), Some(&body), None)
-            .await?;
-        let token = response["auth"]["client_token"].as_str();
+        let response = self.send_login(mount, &body).await?;
+        let auth = &response["auth"];
+        let role = auth["metadata"]["role_name"]
+            .as_str()
+            .zip(body["role_id"].as_str());
+        let lease = auth["lease_duration"].as_u64().unwrap_or_default();
         Ok(Session {
-            token: token.ok_or(VaultError::Response("token"))?.into(),
+            token: auth["client_token"]
+                .as_str()
+                .ok_or(VaultError::Response("token"))?
+                .into(),
             renew_at: renewal_time(&response),
+            role: role.map(|(name, id)| (name.to_owned(), id.into())),
+            lease: (auth["token_type"] != "batch").then(|| Duration::from_secs(lease)),
         })
+    }
+
+    /// Does not repeat invalid AppRole credentials soon, because a lockout also rejects valid ones.
+    async fn send_login(&self, mount: &str, body: &Value) -> Result<Value, VaultError> {
+        let login = SecretString::from(body.to_string());
+        if let Some((rejected, at)) = &*self.rejected.lock()
+            && rejected.expose_secret() == login.expose_secret()
+            && at.elapsed() < REJECTION_PAUSE
+        {
+            return Err(VaultError::InvalidSecretId);
+        }
+        match self
+            .send(&format!("auth/{mount}/login"), Some(body), None)
+            .await
+        {
+            Err(VaultError::Rejected { message, .. })
+                if INVALID_SECRET_ID.iter().any(|text| message.contains(text)) =>
+            {
+                *self.rejected.lock() = Some((login, clock::now()));
+                Err(VaultError::InvalidSecretId)
+            }
+            result => result,
+        }
     }
 
     /// A POST, or without a body a GET.
@@ -244,10 +300,12 @@ impl Vault {
         body: Option<&Value>,
         token: Option<&SecretString>,
     ) -> Result<Value, VaultError> {
+        let client = self.client.lock().clone();
         let attempts = async {
             let mut backoff = RetryPolicy::INTERACTIVE.backoff();
             loop {
-                let error = match self.exchange(path, body, token).await {
+                let error = match self.exchange(&client, path, body, token).await {
+                    Ok((StatusCode::NO_CONTENT, _)) => return Ok(Value::Null),
                     Ok((status, bytes)) if status.is_success() => {
                         return serde_json::from_slice(&bytes)
                             .map_err(|_| VaultError::Response("JSON"));
@@ -271,11 +329,12 @@ impl Vault {
 
     async fn exchange(
         &self,
+        client: &OutboundClient,
         path: &str,
         body: Option<&Value>,
         token: Option<&SecretString>,
     ) -> Result<(StatusCode, Bytes), SendError> {
-        let prefix = self.client.url().path().trim_end_matches('/');
+        let prefix = client.url().path().trim_end_matches('/');
         let mut request = Request::builder()
             .method(body.map_or(Method::GET, |_| Method::POST))
             .uri(format!("{prefix}/v1/{path}"))
@@ -289,12 +348,29 @@ impl Vault {
         }
         let body = whole(body.map(Value::to_string).unwrap_or_default().into());
         let mut request = request.body(body).map_err(SendError::Request)?;
-        self.client.identify(request.headers_mut())?;
-        let (head, body) = self.client.send(request).await?.into_parts();
+        client.identify(request.headers_mut())?;
+        let (head, body) = client.send(request).await?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
         let body = body.map_err(|cause| SendError::Broken(cause.to_string()))?;
         Ok((head.status, body.to_bytes()))
     }
+}
+
+fn new_client(
+    settings: &VaultSettings,
+    url: TargetUrl,
+) -> Result<Arc<OutboundClient>, ConfigError> {
+    let trusted = match &settings.ca_cert {
+        None => Trusted::system(),
+        Some((path, origin)) => text_file::read(path, Syntax::Plain)
+            .map_err(|cause| format!("cannot read {}: {cause}", path.display()))
+            .and_then(|pem| Trusted::of_pem(&pem, VAULT_CACERT))
+            .map_err(|why| invalid(VAULT_CACERT, origin.clone(), why))?,
+    };
+    Ok(Arc::new(OutboundClient::with(
+        url,
+        Connector::trusting(trusted),
+    )))
 }
 
 fn transit_path(key: &TransitKey, action: &str) -> String {
@@ -304,9 +380,11 @@ fn transit_path(key: &TransitKey, action: &str) -> String {
 fn read(credential: &VaultCredential) -> Result<SecretString, VaultError> {
     match credential {
         VaultCredential::Value(value) => Ok(value.clone()),
-        VaultCredential::File(path) => text_file::read(path, Syntax::Plain)
-            .map(|text| text.trim().into())
-            .map_err(|cause| VaultError::Credential(path.clone(), cause)),
+        VaultCredential::File(path) => match text_file::read(path, Syntax::Plain) {
+            Ok(text) if text.trim().is_empty() => Err(VaultError::EmptyCredential(path.clone())),
+            Ok(text) => Ok(text.trim().into()),
+            Err(cause) => Err(VaultError::Credential(path.clone(), cause)),
+        },
     }
 }
 
@@ -335,17 +413,4 @@ fn error_message(response: &[u8], request: Option<&Value>) -> String {
         .filter(|c| !c.is_control())
         .take(MAX_MESSAGE_CHARS)
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn error_message_omits_the_secrets_of_the_request() {
-        let response = br#"{"errors":["1 error:\n\t* invalid secret_id canary\n"]}"#;
-        let message = error_message(response, Some(&json!({ "secret_id": "canary" })));
-        assert_eq!(message, "1 error: * invalid secret_id ***");
-        assert_eq!(error_message(b"<html>", None), "no details");
-    }
 }

@@ -20,13 +20,14 @@ use minikv_base::env::clock;
 use minikv_base::types::preserved::Preserved;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
+use minikv_model::object::event_object::{EventObject, lacks_record};
 use minikv_model::object::requester::Requester;
 
 use crate::ops::authorize::{self, AuthorizedBucket};
 use crate::ops::{OpContext, OpError, VersionName};
 use crate::store::{
     BucketId, ChangeFilter, ChangeKind, ChangesError, FeedToken, Followed, Follower, KeyChange,
-    VersionSelector,
+    VersionSelector, event_object,
 };
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::memory_pool::Reservation;
@@ -38,6 +39,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const SMALL_PAGE_BYTES: usize = 16 << 10;
 /// The approximate size of an event with its token, but without its key and metadata.
 const EVENT_BYTES: usize = 512;
+/// The limit of a request's headers, and so of metadata that has not been read yet.
+const METADATA_BYTES: usize = 8 << 10;
 
 /// Marks a response that streams until the client disconnects. It holds no admission slot and
 /// counts as complete when it starts.
@@ -173,6 +176,16 @@ impl ObjectWatch {
     /// due. `None` means that the watch has ended; to continue, start a new one with the last
     /// token.
     pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Changes>, OpError> {
+        self.next_with(ctx, None).await
+    }
+
+    /// Like `next`, and adds to `objects` what the S3 event of each change may show to the caller.
+    #[doc(hidden)]
+    pub async fn next_with(
+        &mut self,
+        ctx: &OpContext,
+        mut objects: Option<&mut Vec<EventObject>>,
+    ) -> Result<Option<Changes>, OpError> {
         self.memory = None;
         let mut followed = match self.first.take() {
             Some(first) => first,
@@ -186,7 +199,7 @@ impl ObjectWatch {
                 Ok(Err(error)) => return Err(of_feed(error, &self.asked)),
             },
         };
-        self.fit_into_memory(ctx, &mut followed);
+        self.fit_into_memory(ctx, &mut followed, objects.is_some());
         let ends = self.caller.principal().ends_ms();
         if ends.is_some_and(|ends| ends <= ctx.now_ms()) {
             return Ok(None);
@@ -196,6 +209,9 @@ impl ObjectWatch {
         let mut changes = Vec::with_capacity(followed.len());
         let shows_requesters = bucket.may(Action::GetBucketNotification, None);
         for Followed { mut change, token } in followed {
+            if let Some(objects) = &mut objects {
+                objects.push(visible_object(&bucket, &change).await);
+            }
             if !change.origin.is_empty() {
                 hide_details(&bucket, &mut change, shows_requesters);
             }
@@ -215,11 +231,14 @@ impl ObjectWatch {
     }
 
     /// Reserves memory for a large page. If there is none, most of its changes are read again later.
-    fn fit_into_memory(&mut self, ctx: &OpContext, page: &mut Vec<Followed>) {
+    fn fit_into_memory(&mut self, ctx: &OpContext, page: &mut Vec<Followed>, reads_records: bool) {
         let (mut bytes, mut small) = (0, 0);
         for Followed { change, .. } in page.iter() {
             small += usize::from(bytes < SMALL_PAGE_BYTES);
             bytes += EVENT_BYTES + change.key.len() + change.meta.len();
+            if reads_records && lacks_record(change) {
+                bytes += METADATA_BYTES;
+            }
         }
         if small == page.len() {
             return;
@@ -276,6 +295,31 @@ fn hide_details(bucket: &AuthorizedBucket<'_>, change: &mut KeyChange, shows_req
     let key = String::from_utf8_lossy(&change.key);
     if !bucket.may(Action::GetObject, Some(&key)) {
         change.meta.clear();
+    }
+}
+
+/// A listing reveals the size. Metadata needs permission to read that version, and locks are not shown.
+async fn visible_object(bucket: &AuthorizedBucket<'_>, change: &KeyChange) -> EventObject {
+    let object = if lacks_record(change) {
+        let read = event_object::read(bucket.store().kv(), bucket, change).await;
+        // A listener cannot resume, so an error would lose its events.
+        read.unwrap_or_else(|error| {
+            tracing::debug!(%error, "an event is streamed without its object's details");
+            event_object::without_version(change)
+        })
+    } else {
+        EventObject::from_change(change)
+    };
+    let action = if change.after == Some(change.revision) {
+        Action::GetObject
+    } else {
+        Action::GetObjectVersion
+    };
+    let key = String::from_utf8_lossy(&change.key);
+    EventObject {
+        size: object.size,
+        record: object.record.filter(|_| bucket.may(action, Some(&key))),
+        ..EventObject::default()
     }
 }
 

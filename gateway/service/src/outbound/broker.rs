@@ -1,7 +1,7 @@
 //! Publishes events over one connection to a broker, and replaces that connection after any failure.
 //!
-//! Always true: `Publisher::publish` succeeds only after the broker has acknowledged the message, and
-//! returns within `TIMEOUT`.
+//! Always true: `Publisher::publish` succeeds only after the broker has acknowledged the message or
+//! rejected its size. It returns within `TIMEOUT`, plus any pause that the broker has asked for.
 //!
 //! Elsewhere: the brokers' protocols (`minikv-brokers`), order and back-off (`delivery_queue`).
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use minikv_base::env::clock::timeout;
+use minikv_base::env::clock::{self, Instant, timeout};
 use minikv_model::config::targets::TargetSettings;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
@@ -32,11 +32,24 @@ pub type BrokerError = Box<dyn Error + Send + Sync>;
 pub type ConnectBroker =
     for<'a> fn(&'a BrokerTarget) -> BoxFuture<'a, Result<Box<dyn BrokerConnection>, BrokerError>>;
 
+/// A target's final response to a message. Anything else is an error, and is retried.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Delivery {
+    Accepted,
+    /// The target stated that this message exceeds its size limit.
+    TooLarge,
+}
+
 /// Dropping a connection closes it.
 #[async_trait]
 pub trait BrokerConnection: Send + Sync {
-    /// Returns `Ok` only after the broker's acknowledgement. Called concurrently for different keys.
-    async fn publish(&self, message: &EventMessage) -> Result<(), BrokerError>;
+    /// Waits for the broker's response. Called concurrently for different keys.
+    async fn publish(&self, message: &EventMessage) -> Result<Delivery, BrokerError>;
+
+    /// The time before which the broker wants no further message.
+    fn paused_until(&self) -> Option<Instant> {
+        None
+    }
 }
 
 pub struct EventMessage {
@@ -65,6 +78,7 @@ impl EventMessage {
     }
 }
 
+#[derive(Clone)]
 pub struct BrokerTarget {
     pub settings: TargetSettings,
     pub tls: Option<TlsConnector>,
@@ -80,7 +94,17 @@ impl BrokerTarget {
 
     /// Connects to a checked address of the server, with TLS if the URL asks for it.
     pub async fn open(&self) -> Result<Box<dyn Stream>, BrokerError> {
-        let server = self.servers().next().ok_or("the URL has no server")?;
+        let (host, port) = self
+            .settings
+            .servers
+            .first()
+            .ok_or("the URL has no server")?;
+        self.open_at(host, *port).await
+    }
+
+    /// Like `open`, for any server of a cluster.
+    pub async fn open_at(&self, host: &str, port: u16) -> Result<Box<dyn Stream>, BrokerError> {
+        let server = TargetUrl::origin(false, host, port);
         let stream: Box<dyn Stream> = Box::new(client::connect_tcp(&server, true).await?);
         let Some(tls) = &self.tls else {
             return Ok(stream);
@@ -127,8 +151,19 @@ impl Publisher {
         }
     }
 
-    pub async fn publish(&self, message: &EventMessage) -> Result<(), SendError> {
+    pub async fn publish(&self, message: &EventMessage) -> Result<Delivery, SendError> {
         let attempt = self.current.lock().clone();
+        // A message that timed out during the pause would still be stored, and then be sent again.
+        while let Some(Ok(connection)) = attempt.get()
+            && let Some(end) = connection.paused_until().filter(|end| *end > clock::now())
+        {
+            if end > clock::now() + TIMEOUT {
+                return Err(SendError::Store(
+                    "the broker has paused delivery; raise its quota".to_owned(),
+                ));
+            }
+            clock::sleep_until(end).await;
+        }
         let failed = |error: &BrokerError| SendError::Store(error.to_string());
         let publishing = async {
             let connection = attempt.get_or_init(|| (self.connect)(&self.target)).await;

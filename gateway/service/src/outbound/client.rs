@@ -98,6 +98,14 @@ pub enum SendError {
     Store(String),
 }
 
+pub(super) fn require_success(status: StatusCode) -> Result<StatusCode, SendError> {
+    match status {
+        status if status.is_success() => Ok(status),
+        status if status.is_redirection() => Err(SendError::Redirect(status)),
+        status => Err(SendError::Refused(status)),
+    }
+}
+
 /// How connections are made.
 #[derive(Clone)]
 pub struct Connector {
@@ -165,6 +173,15 @@ impl OutboundClient {
 
     /// Posts a body to the URL. Any status other than a success is an error.
     pub async fn post(&self, headers: &HeaderMap, body: &Bytes) -> Result<StatusCode, SendError> {
+        require_success(self.post_unchecked(headers, body).await?.status)
+    }
+
+    /// Like `post`, but returns the head of any response.
+    pub(super) async fn post_unchecked(
+        &self,
+        headers: &HeaderMap,
+        body: &Bytes,
+    ) -> Result<http::response::Parts, SendError> {
         let request = || {
             let request = Request::builder().method(Method::POST).uri(self.url.path());
             let mut request = request
@@ -186,21 +203,14 @@ impl OutboundClient {
                 }
                 response => response?,
             };
-            let status = response.status();
-            // The status is the result. The body is read only so that the connection can be reused.
-            drop(
-                Limited::new(response.into_body(), MAX_POST_RESPONSE)
-                    .collect()
-                    .await,
-            );
-            Ok::<_, SendError>(status)
+            let (head, body) = response.into_parts();
+            // The body is read only so that the connection can be reused.
+            drop(Limited::new(body, MAX_POST_RESPONSE).collect().await);
+            Ok::<_, SendError>(head)
         };
-        let status = timeout(RESPONSE_TIMEOUT, sent).await;
-        match status.map_err(|_| SendError::TimedOut)?? {
-            status if status.is_success() => Ok(status),
-            status if status.is_redirection() => Err(SendError::Redirect(status)),
-            status => Err(SendError::Refused(status)),
-        }
+        timeout(RESPONSE_TIMEOUT, sent)
+            .await
+            .map_err(|_| SendError::TimedOut)?
     }
 
     /// Sets `Host` and `User-Agent`.

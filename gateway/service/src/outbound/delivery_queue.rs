@@ -305,7 +305,7 @@ impl DeliveryQueue {
         job: &Job,
         saving: &Job,
     ) -> Result<bool, ChangesError> {
-        let mut ahead = None;
+        let mut ahead: Option<Lookahead> = None;
         let wanted = page.changes.into_iter();
         let wanted = wanted.filter(|change| self.receiver.wants(change));
         let mut queues = attempt::queues(wanted.collect());
@@ -316,6 +316,8 @@ impl DeliveryQueue {
             self.counts.oldest_ms.store(waits, Ordering::Relaxed);
             let running = workers.min(queues.len());
             let tried = Mutex::new(DeliveryAttempt::new(queues, workers));
+            // Each key gets one attempt, but a full site is not sent the whole page repeatedly.
+            tried.lock().is_thorough = ahead.is_none();
             join_all((0..running).map(|_| self.work(&tried))).await;
             let tried = tried.into_inner();
             let (taken, error) = (tried.taken, tried.error.clone());
@@ -352,7 +354,11 @@ impl DeliveryQueue {
             }
         }
         self.counts.oldest_ms.store(0, Ordering::Relaxed);
-        self.state.lock().now.token = page.next;
+        let reached = ahead.and_then(Lookahead::finish);
+        if let (Some(_), Some(early)) = (&reached, &self.early) {
+            early.confirm_early();
+        }
+        self.state.lock().now.token = reached.unwrap_or(page.next);
         let told = &mut self.state.lock().now.told;
         if told.error.take().is_some() {
             told.behind_since_ms = None;

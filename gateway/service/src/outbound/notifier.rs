@@ -7,21 +7,24 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use minikv_base::ids::BucketId;
-use minikv_cluster::kv::{ChangeFilter, KeyChange, KvError, SharedTable};
+use minikv_cluster::kv::{ChangeFilter, ChangeKind, KeyChange, KvError, SharedTable};
+use minikv_model::object::event_object::{EventObject, lacks_record};
 use minikv_model::object::minio_event;
 use minikv_model::object::notification::NotificationRule;
 use minikv_model::object::s3_event::{EventName, KeyForm, S3Event};
 use parking_lot::Mutex;
 
-use super::broker::EventMessage;
+use super::broker::{Delivery, EventMessage};
 use super::client::SendError;
 use super::definition::Definition;
 use super::delivery_queue::Receiver;
+use super::dropped::DropRecorder;
 use super::rules::{SubscribedBucket, SubscribedBuckets, minio_rule_of, rule_of};
 use super::rules_cache::NotificationRulesCache;
 use super::sender::Sender;
 use super::slots::DeliverySlots;
 use super::tenants::AllowedTenants;
+use crate::store::event_object;
 
 pub(super) struct Notifier {
     target: String,
@@ -31,6 +34,7 @@ pub(super) struct Notifier {
     region: Arc<str>,
     rules: Arc<NotificationRulesCache>,
     slots: DeliverySlots,
+    drops: Arc<DropRecorder>,
     /// Set if the rules of only one bucket refer to this target.
     only_bucket: Mutex<Option<BucketId>>,
 }
@@ -43,6 +47,7 @@ impl Notifier {
         region: Arc<str>,
         rules: Arc<NotificationRulesCache>,
         slots: DeliverySlots,
+        drops: Arc<DropRecorder>,
     ) -> Notifier {
         Notifier {
             target: target.to_owned(),
@@ -52,6 +57,7 @@ impl Notifier {
             region,
             rules,
             slots,
+            drops,
             only_bucket: Mutex::default(),
         }
     }
@@ -69,7 +75,49 @@ impl Notifier {
         found.filter(|(source, ..)| self.tenants.allows(source.tenant))
     }
 
-    fn message(&self, sources: &SubscribedBuckets, change: &KeyChange) -> Option<EventMessage> {
+    /// Returns `false` if the event was dropped.
+    async fn send(&self, change: &KeyChange) -> Result<bool, SendError> {
+        let unavailable = |error: KvError| SendError::Store(error.to_string());
+        let object = self.object(change).await.map_err(unavailable)?;
+        let message = self.rules.with_sources(&self.target, |sources| {
+            self.message(sources, change, &object)
+        });
+        let Some(message) = message.flatten() else {
+            return Ok(true);
+        };
+        let delivery = self.sender.send(&message).await?;
+        if delivery == Delivery::TooLarge {
+            self.drops
+                .record(&self.rules.kv, &self.target, &message)
+                .await
+                .map_err(unavailable)?;
+        }
+        Ok(delivery == Delivery::Accepted)
+    }
+
+    /// Reads the version only if the event needs more than the feed has.
+    async fn object(&self, change: &KeyChange) -> Result<EventObject, KvError> {
+        let kv = &self.rules.kv;
+        let name = self.rules.with_sources(&self.target, |sources| {
+            let source = sources.get(&change.bucket)?;
+            let may_be_locked = source.has_locks && change.kind == ChangeKind::Put;
+            (may_be_locked || lacks_record(change)).then(|| source.stored_name.clone())
+        });
+        if let Some(name) = name.flatten()
+            && let Some(bucket) = kv.bucket(&name).await?
+            && bucket.id == change.bucket
+        {
+            return event_object::read(kv, &bucket, change).await;
+        }
+        Ok(EventObject::from_change(change))
+    }
+
+    fn message(
+        &self,
+        sources: &SubscribedBuckets,
+        change: &KeyChange,
+        object: &EventObject,
+    ) -> Option<EventMessage> {
         let (source, rule, name) = self.rule_of(sources, change)?;
         let version = match change.is_null {
             true => "null".to_owned(),
@@ -87,9 +135,12 @@ impl Notifier {
             rule: &rule.id,
         };
         let (event, record) = if self.has_minio_format {
-            (minio_event::minio_name(name), minio_event::record(&event))
+            (
+                minio_event::minio_name(name),
+                minio_event::record(&event, object),
+            )
         } else {
-            (name.as_str(), event.record(KeyForm::Escaped))
+            (name.as_str(), event.record_with(KeyForm::Escaped, object))
         };
         Some(EventMessage {
             event,
@@ -141,14 +192,12 @@ impl Receiver for Notifier {
     }
 
     async fn take(&self, change: &KeyChange) -> Result<(), SendError> {
+        self.take_or_drop(change).await.map(drop)
+    }
+
+    async fn take_or_drop(&self, change: &KeyChange) -> Result<bool, SendError> {
         let _slot = self.slots.acquire().await;
-        let message = self
-            .rules
-            .with_sources(&self.target, |sources| self.message(sources, change));
-        match message.flatten() {
-            // Boxed, so that an event holds little memory while it waits for its slot.
-            Some(message) => Box::pin(self.sender.send(&message)).await,
-            None => Ok(()),
-        }
+        // Boxed, so that an event holds little memory while it waits for its slot.
+        Box::pin(self.send(change)).await
     }
 }

@@ -18,7 +18,10 @@ use crate::tenancy::tenant::own_name;
 pub struct SubscribedBucket {
     /// The bucket name as its users know it.
     pub name: String,
+    /// The name in the directory.
+    pub stored_name: String,
     pub owner: String,
+    pub has_locks: bool,
     pub has_versions: bool,
     pub tenant: TenantId,
     rules: Vec<NotificationRule>,
@@ -44,7 +47,9 @@ pub fn by_target(buckets: &[Bucket]) -> ByTarget {
                 .entry(bucket.id)
                 .or_insert_with(|| SubscribedBucket {
                     name: own_name(&bucket.name).to_owned(),
+                    stored_name: bucket.name.clone(),
                     owner: bucket.owner.clone(),
+                    has_locks: bucket.lock.is_some(),
                     has_versions: bucket.versioning != Versioning::Off,
                     tenant: bucket.tenant,
                     rules: Vec::new(),

@@ -25,7 +25,7 @@ use super::dispatcher::{self, Dispatcher, Subscriptions};
 use super::notifier::Notifier;
 use super::rules_cache::NotificationRulesCache;
 use super::slots::SlotPool;
-use super::{Outbound, progress, rules, watermark};
+use super::{Outbound, dropped, progress, rules, watermark};
 
 struct Running {
     /// The target's row when the queue was started.
@@ -101,7 +101,8 @@ impl Subscriptions for Targets {
         };
         if rules.with_sources(name, |_| ()).is_none() {
             self.running.remove(name);
-            return queues.remove(name).await;
+            queues.remove(name).await?;
+            return dropped::clear(self.outbound.kv(), name).await;
         }
         let row = self
             .outbound
@@ -167,7 +168,13 @@ impl Targets {
         };
         let (region, slots) = (self.region.clone(), self.slots.destination());
         let notifier = Arc::new(Notifier::new(
-            name, sender, definition, region, rules, slots,
+            name,
+            sender,
+            definition,
+            region,
+            rules,
+            slots,
+            self.outbound.drops(name),
         ));
         let (counts, at) = (self.outbound.counts(name), (progress, revision));
         queues.start(

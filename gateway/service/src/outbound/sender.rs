@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use minikv_model::config::targets::TargetSettings;
 use minikv_model::object::dates::rfc3339;
 use minikv_model::object::target_kind::TargetKind;
@@ -16,9 +16,12 @@ use serde_json::json;
 use tokio_rustls::TlsConnector;
 
 use super::address::TargetUrl;
-use super::broker::{BrokerTarget, ConnectBroker, EventMessage, Publisher};
-use super::client::{Connector, OutboundClient, SendError};
+use super::broker::{BrokerTarget, ConnectBroker, Delivery, EventMessage, Publisher};
+use super::client::{Connector, OutboundClient, SendError, require_success};
 use super::trust::{Trusted, unverified_connector};
+
+/// Few events are smaller. A lower limit is a mistake in the target, and must not discard its backlog.
+const SMALL_EVENT_BYTES: usize = 1024;
 
 pub(super) enum Sender {
     Webhook(Box<OutboundClient>, HeaderMap),
@@ -55,19 +58,36 @@ impl Sender {
         Ok(Sender::Webhook(Box::new(client), headers))
     }
 
-    pub async fn send(&self, message: &EventMessage) -> Result<(), SendError> {
-        match self {
+    pub async fn send(&self, message: &EventMessage) -> Result<Delivery, SendError> {
+        let delivery = match self {
             Sender::Webhook(client, headers) => {
-                client.post(headers, &message.body().into()).await.map(drop)
+                let head = client
+                    .post_unchecked(headers, &message.body().into())
+                    .await?;
+                // With `Retry-After`, the limit is temporary.
+                if head.status == StatusCode::PAYLOAD_TOO_LARGE
+                    && !head.headers.contains_key(RETRY_AFTER)
+                {
+                    Delivery::TooLarge
+                } else {
+                    require_success(head.status)?;
+                    Delivery::Accepted
+                }
             }
-            Sender::Broker(publisher) => publisher.publish(message).await,
+            Sender::Broker(publisher) => publisher.publish(message).await?,
+        };
+        if delivery == Delivery::TooLarge && message.body().len() <= SMALL_EVENT_BYTES {
+            return Err(SendError::Store(
+                "it rejects even a small event as too large; raise its size limit".to_owned(),
+            ));
         }
+        Ok(delivery)
     }
 
     pub async fn send_test(&self, now_ms: u64) -> Result<(), SendError> {
         let message = EventMessage::test();
         let Sender::Webhook(client, headers) = self else {
-            return self.send(&message).await;
+            return self.send(&message).await.map(drop);
         };
         let body = json!({ "Service": "minikv", "Event": message.event, "Time": rfc3339(now_ms) });
         client

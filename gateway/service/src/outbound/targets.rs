@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use super::address::{self, TargetUrl};
 use super::broker::ConnectBroker;
 use super::definition::{Definition, invalid};
+use super::dropped::{self, DroppedEvents};
 use super::rules::{self, SubscribedBuckets};
 use super::tenants::AllowedTenants;
 use super::{MAX_TRIES, Outbound, TABLE, TargetLine, client, progress, too_fast};
@@ -41,6 +42,9 @@ pub struct TargetDetails {
     /// Event types that its rules select, but that minikv never sends.
     #[serde(default)]
     pub unsent_events: Vec<String>,
+    /// The events that it rejected as too large.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped: Option<DroppedEvents>,
 }
 
 /// Provides the broker clients. Call it before `Outbound::run`.
@@ -156,13 +160,15 @@ pub async fn list(outbound: &Outbound) -> Result<Vec<TargetDetails>, KvError> {
     }
     let mut all = outbound.rules(None).await?;
     let mut progress: BTreeMap<_, _> = progress::all(kv).await?.into_iter().collect();
-    let details = rows.into_iter().map(|(name, row)| {
+    let mut details = Vec::new();
+    for (name, row) in rows {
         let name = String::from_utf8_lossy(&name).into_owned();
         let status = progress.remove(&name).flatten().unwrap_or_default().told;
         let sources = all.remove(&name).unwrap_or_default();
-        describe(name, &row, &sources, status)
-    });
-    Ok(details.collect())
+        let (dropped, _) = dropped::read(kv, &name).await?;
+        details.push(describe(name, &row, &sources, status, dropped));
+    }
+    Ok(details)
 }
 
 fn describe(
@@ -170,6 +176,7 @@ fn describe(
     row: &[u8],
     sources: &SubscribedBuckets,
     status: progress::DeliveryStatus,
+    dropped: Option<DroppedEvents>,
 ) -> TargetDetails {
     let (definition, error) = match Definition::decode(row) {
         Some(definition) => (definition, status.error),
@@ -184,6 +191,7 @@ fn describe(
         secrets: definition.secret_names(),
         from_environment: definition.from_environment,
         unsent_events: rules::unsent_events(sources),
+        dropped,
         line: TargetLine {
             name,
             token: definition.has_token(),

@@ -7,6 +7,7 @@
 mod content;
 mod decrypt;
 mod encoder;
+pub(crate) mod event_object;
 mod feed;
 mod fetch;
 mod frame_buffer;

@@ -34,6 +34,14 @@ const IMPLIED: [&str; 10] = [
     "VERSION",
 ];
 
+/// Parameters of an AMQP URL for which minikv uses the broker's values, or its own timeout.
+const IMPLIED_AMQP: [&str; 4] = [
+    "channel_max",
+    "connection_timeout",
+    "frame_max",
+    "heartbeat",
+];
+
 #[derive(Default, Debug)]
 pub struct NotifyVariables {
     pub enabled: Vec<TargetSettings>,
@@ -76,6 +84,7 @@ pub fn read(environment: &Environment, config: &Config) -> NotifyVariables {
                 prefix: &prefix,
                 suffix,
                 used: &mut used,
+                warnings: &mut found.warnings,
                 options: TargetOptions::new(),
             };
             match variables.target(kind, name, certs_dir) {
@@ -108,6 +117,7 @@ struct Variables<'a> {
     /// Empty, or `_NAME`.
     suffix: &'a str,
     used: &'a mut BTreeSet<String>,
+    warnings: &'a mut Vec<String>,
     options: TargetOptions,
 }
 
@@ -223,8 +233,21 @@ impl Variables<'_> {
         let (url, login) = self.url("URL")?;
         if let Some([username, password]) = login {
             self.set("username", username);
-            self.set("password", password);
+            // The default of MinIO's client library.
+            self.set(
+                "password",
+                if password.is_empty() {
+                    "guest"
+                } else {
+                    &password
+                },
+            );
         }
+        let (url, query) = url.split_once('?').unwrap_or((&url, ""));
+        if query.contains('@') && !self.options.contains_key("username") {
+            return Err(self.invalid("URL", "has malformed credentials"));
+        }
+        self.amqp_query(query, url.starts_with("amqps:"))?;
         self.copy("EXCHANGE", "exchange");
         self.copy("EXCHANGE_TYPE", "exchange-type");
         self.copy("ROUTING_KEY", "routing-key");
@@ -233,13 +256,48 @@ impl Variables<'_> {
         self.copy_flag("MANDATORY", "mandatory")?;
         let is_transient = self.get("DELIVERY_MODE") == "1";
         self.set("persistent", !is_transient);
-        Ok(url)
+        Ok(url.to_owned())
+    }
+
+    fn amqp_query(&mut self, query: &str, has_tls: bool) -> Checked {
+        for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
+            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+            let value = percent_decoded(&value.replace('+', " "))
+                .map_err(|_| self.invalid("URL", "has a malformed query"))?;
+            let option = match name {
+                "cacertfile" if has_tls => "ca",
+                "certfile" if has_tls => "client-cert",
+                "keyfile" if has_tls => "client-key",
+                "auth_mechanism" => {
+                    if value.eq_ignore_ascii_case("external") {
+                        self.set("username", "");
+                        self.set("password", "");
+                    }
+                    continue;
+                }
+                _ if IMPLIED_AMQP.contains(&name) => continue,
+                _ => {
+                    // Not quoted, because it could be the rest of a password with a `?`.
+                    self.warn(
+                        "URL",
+                        "has a query parameter that is not used (see docs/notifications.md)",
+                    );
+                    continue;
+                }
+            };
+            if let Some(text) = self.read_file("URL", &value)? {
+                self.set(option, text);
+            }
+        }
+        Ok(())
     }
 
     fn redis(&mut self) -> Checked<String> {
         self.copy_required("KEY", "key")?;
-        self.copy("FORMAT", "format");
+        let format = self.get("FORMAT").to_lowercase();
+        self.set("format", format);
         self.login("USER", "PASSWORD")?;
+        self.ignore_without("USER", "username", "password");
         self.servers("ADDRESS", TargetKind::Redis, false)
     }
 
@@ -255,6 +313,7 @@ impl Variables<'_> {
             self.set("username", username);
             self.set("password", password);
         }
+        self.ignore_without("PASSWORD", "password", "username");
         match url.split_once("://") {
             Some(("tcp" | "mqtt", server)) => Ok(format!("mqtt://{server}")),
             Some(("ssl" | "tls" | "tcps" | "mqtts", server)) => Ok(format!("mqtts://{server}")),
@@ -271,6 +330,23 @@ impl Variables<'_> {
 
     fn invalid(&self, key: &str, why: &'static str) -> VariableError {
         VariableError::Value(self.name(key), why)
+    }
+
+    fn warn(&mut self, key: &str, what: &str) {
+        self.warnings.push(format!("{} {what}", self.name(key)));
+    }
+
+    /// MinIO connects without a login if it has only this half of one.
+    fn ignore_without(&mut self, key: &str, option: &str, needed: &str) {
+        let has = |name| {
+            self.options
+                .get(name)
+                .is_some_and(|value: &String| !value.is_empty())
+        };
+        if has(option) && !has(needed) {
+            self.options.remove(option);
+            self.warn(key, &format!("is not used without a {needed}"));
+        }
     }
 
     /// Empty if the variable is not set.
@@ -313,11 +389,15 @@ impl Variables<'_> {
 
     /// The content of the file that the variable names.
     fn file(&mut self, key: &str) -> Checked<Option<String>> {
-        let (path, variable) = (self.get(key), self.name(key));
+        let path = self.get(key);
+        self.read_file(key, &path)
+    }
+
+    fn read_file(&self, key: &str, path: &str) -> Checked<Option<String>> {
         if path.is_empty() {
             return Ok(None);
         }
-        let path = home::expand(&variable, Path::new(&path), self.environment)?;
+        let path = home::expand(&self.name(key), Path::new(path), self.environment)?;
         // The path is not shown, in case the variable holds the secret itself.
         text_file::read(&path, Syntax::Plain)
             .map(|text| Some(text.to_string()))
@@ -384,64 +464,4 @@ impl Variables<'_> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn with(assignments: &str) -> NotifyVariables {
-        let mut environment = Environment::default();
-        for (name, value) in assignments
-            .split_whitespace()
-            .filter_map(|one| one.split_once('='))
-        {
-            environment.set(&format!("{PREFIX}{name}"), value);
-        }
-        read(&environment, &Config::default())
-    }
-
-    #[test]
-    fn targets_of_different_kinds_share_a_name() {
-        let found = with(
-            "KAFKA_ENABLE_A=on KAFKA_BROKERS_A=a:1,b:2 KAFKA_TOPIC_A='t' KAFKA_TLS_A=on KAFKA_QUEUE_DIR_A=/q
-             AMQP_ENABLE_A=on AMQP_URL_A=amqp://u:p%40ss@r/v AMQP_EXCHANGE_A=e
-             WEBHOOK_ENABLE=on WEBHOOK_ENDPOINT=http://u:p@w/x REDIS_ENABLE_A=off",
-        );
-        assert_eq!(found.warnings, [""; 0]);
-        let targets: Vec<_> = found
-            .enabled
-            .iter()
-            .map(|one| (&*one.name, &*one.url))
-            .collect();
-        assert_eq!(
-            targets,
-            [
-                ("_", "http://w/x"),
-                ("A:kafka", "kafka+tls://a:1,b:2"),
-                ("A:amqp", "amqp://r/v")
-            ]
-        );
-        assert_eq!(found.enabled[0].value("authorization"), "Basic dTpw");
-        assert_eq!(found.enabled[2].value("password"), "p@ss");
-        assert_eq!(found.disabled, ["A:redis"]);
-    }
-
-    #[test]
-    fn unusable_variables_are_named() {
-        for (variables, expected) in [
-            ("KAFKA_ENABLE_A=on KAFKA_TOPIC_A=t", "BROKERS_A is not set"),
-            ("KAFKA_ENABLE=on KAFKA_TOPIC=t KAFKA_TLS=onn", "on or off"),
-            ("KAFKA_TOPIC=t", "KAFKA_TOPIC not used"),
-            ("NATS_ENABLE=on NATS_STREAMING=on", "JetStream"),
-            (
-                "MQTT_ENABLE=on MQTT_TOPIC=t MQTT_BROKER=ws://a",
-                "WebSockets",
-            ),
-            ("NSQ_ENABLE=on", "NSQ_ENABLE not used"),
-        ] {
-            let found = with(variables);
-            assert!(
-                found.enabled.is_empty() && found.warnings[0].contains(expected),
-                "{found:?}"
-            );
-        }
-    }
-}
+mod tests;
