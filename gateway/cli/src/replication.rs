@@ -109,14 +109,16 @@ fn state(link: &LinkLine) -> String {
     let mut notes = Vec::new();
     notes.extend(link.error.clone());
     let LinkLine { failed, bucket, .. } = link;
-    if *failed > 0 {
-        let example = link.failures.last().map_or_else(
-            || "which the server's log names".to_owned(),
-            |last| format!("including {}: {}", last.key, last.error),
-        );
+    let dismiss = format!("`minikv replication dismiss {bucket}`");
+    if let Some(last) = link.failures.last() {
         notes.push(format!(
-            "{failed} versions were rejected, {example}; retry them with `minikv replication resync {bucket}`, or run `minikv replication dismiss {bucket}`"
-));
+            "rejected versions: {failed}, including {}: {}; retry with `minikv replication resync {bucket}`, or run {dismiss}",
+            last.key, last.error
+        ));
+    } else if *failed > 0 {
+        notes.push(format!(
+            "rejected versions that only the server's log names: {failed}; a resync may have repaired them, but only {dismiss} clears this count"
+        ));
     }
     notes.extend(link.resync.as_ref().and_then(walk));
     notes.join("; ")

@@ -48,6 +48,8 @@ pub struct DeliveryAttempt {
     failed: VecDeque<Queue>,
     /// The pass ends after this many failures.
     most_failures: usize,
+    /// Whether every key is attempted, as long as failures are excused.
+    pub is_thorough: bool,
     pub taken: u64,
     /// The last failure.
     pub error: Option<String>,
@@ -59,6 +61,7 @@ impl DeliveryAttempt {
             waiting,
             failed: VecDeque::new(),
             most_failures: workers,
+            is_thorough: false,
             taken: 0,
             error: None,
         }
@@ -78,9 +81,9 @@ impl DeliveryAttempt {
         self.error = Some(error);
     }
 
-    /// Lets the pass continue after one more failure.
+    /// Lets a thorough pass continue after one more failure.
     pub fn excuse_failure(&mut self) {
-        self.most_failures += 1;
+        self.most_failures += usize::from(self.is_thorough);
     }
 
     /// The remaining queues, for the next pass.

@@ -1,5 +1,5 @@
-//! Delivers later changes to other keys while a queue is stuck on a page. The queue's position
-//! does not move, so it offers these changes again when it reaches them.
+//! Delivers later changes to other keys while a queue is stuck on a page. Unless all of them
+//! were delivered, the queue offers them again after that page.
 //!
 //! Always true:
 //! * a change is attempted only after all earlier changes to its key were delivered;
@@ -29,8 +29,11 @@ pub trait EarlyReceiver: Send + Sync + 'static {
     /// Whether other keys might succeed despite the last failure.
     fn may_accept_others(&self) -> bool;
 
-    /// Like `Receiver::take`, for a change that will be offered again.
+    /// Like `Receiver::take`, for a change that may be offered again.
     async fn take_early(&self, change: &KeyChange) -> Result<(), SendError>;
+
+    /// Called when none of the changes so far will be offered again.
+    fn confirm_early(&self);
 }
 
 pub(super) struct Lookahead {
@@ -54,6 +57,11 @@ impl Lookahead {
             changes: 0,
             is_at_end: false,
         }
+    }
+
+    /// The position reached, if no change before it was left out.
+    pub fn finish(self) -> Option<FeedToken> {
+        self.held.is_empty().then_some(self.next)
     }
 
     /// Starts over if the held keys are due for another attempt.

@@ -37,7 +37,7 @@ pub enum Blame {
 pub const FEW_TRIES: u32 = 4;
 /// The number of attempts if the cause might be a misconfiguration that will be fixed soon. With
 /// the delivery queue's backoff, these attempts take several minutes.
-const MANY_TRIES: u32 = 12;
+pub const MANY_TRIES: u32 = 12;
 
 /// Error codes that concern the whole site, the access key or the bucket, rather than one object.
 const OF_SITE: &[&str] = &[

@@ -68,6 +68,8 @@ pub struct ReplicationLink {
     pub(super) reporting: tokio::sync::Mutex<()>,
     rules: RwLock<Arc<Vec<BucketReplicationRule>>>,
     takes_locks: OnceCell<bool>,
+    /// The site refused to say whether the destination has object lock.
+    pub(super) is_lock_unknown: AtomicBool,
     /// When the destination last reported that versioning is enabled.
     versioned_at: Mutex<Option<Instant>>,
     /// Storage classes that the destination does not support.
@@ -103,6 +105,7 @@ impl ReplicationLink {
             reporting: tokio::sync::Mutex::default(),
             rules: RwLock::default(),
             takes_locks: OnceCell::new(),
+            is_lock_unknown: AtomicBool::new(false),
             versioned_at: Mutex::default(),
             rejected_classes: Mutex::default(),
             turns: Mutex::default(),
@@ -198,6 +201,7 @@ impl ReplicationLink {
                 .status()
                 .is_some_and(|status| status.is_client_error());
             if error.code() == "AccessDenied" {
+                self.is_lock_unknown.store(true, Ordering::Relaxed);
                 tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, "retention and legal holds are not replicated: the site's access key lacks s3:GetBucketObjectLockConfiguration");
             }
             let error = ReplicateError::from(error);
@@ -233,7 +237,7 @@ impl ReplicationLink {
     /// Records that changes were lost. Newer changes must not be written to the destination until a
     /// resync has started, or they would be stored above the lost ones.
     pub fn miss(&self) {
-        self.tries.lock().forget_all();
+        self.tries.lock().forget_changes();
         self.has_missed.store(true, Ordering::Release);
         *self.resyncs.lock() = Some(true);
     }

@@ -18,6 +18,7 @@ use super::link::ReplicationLink;
 use super::report::{FailedVersion, Report};
 use super::send::VersionToReplicate;
 use super::tries::Attempt;
+use crate::ops::head_object;
 use crate::outbound::client::SendError;
 use crate::outbound::retry::Transient;
 
@@ -66,7 +67,7 @@ impl ReplicationLink {
         );
         if !self.tries.lock().fail(attempt, blame, is_listed, now) {
             return Err(if may_accept_others {
-                SendError::Store(format!("{error} (key {key:?})"))
+                SendError::Store(format!("{error} (version {} of {key:?})", source.version))
             } else {
                 error.into()
             });
@@ -78,7 +79,7 @@ impl ReplicationLink {
             time: rfc3339(self.ctx.now_ms()),
         };
         tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, key, version = source.version, %error, "a version was not replicated; run `minikv replication resync` to retry");
-        self.change_report(&|report| report.fail(failed.clone()))
+        self.change_report(&|report| report.fail(failed.clone(), attempt.is_of_resync()))
             .await?;
         self.tries.lock().abandon(attempt);
         self.counts.given_up.fetch_add(1, Ordering::Relaxed);
@@ -141,10 +142,16 @@ impl ReplicationLink {
         if local.is_marker {
             return Ok(self.there(key).await?.has_marker(local.revision, &versions) == Some(true));
         }
-        let has_replica = self.send_tags(local.source(key)).await?;
-        if has_replica {
-            self.send_lock(local.source(key)).await?;
+        let source = local.source(key);
+        if !self.send_tags(source).await? {
+            return Ok(false);
         }
-        Ok(has_replica)
+        if self.send_lock(source).await? || !self.is_lock_unknown.load(Ordering::Relaxed) {
+            return Ok(true);
+        }
+        let lock = head_object(&self.ctx, &self.reader(), self.get(source))
+            .await?
+            .lock;
+        Ok(lock.retention.is_none() && lock.hold.is_none())
     }
 }

@@ -68,7 +68,7 @@ pub struct Report {
 }
 
 impl Report {
-    pub fn fail(&mut self, failed: FailedVersion) {
+    pub fn fail(&mut self, failed: FailedVersion, is_of_resync: bool) {
         let is_same =
             |known: &&mut FailedVersion| known.key == failed.key && known.version == failed.version;
         if let Some(known) = self.failures.iter_mut().find(is_same) {
@@ -76,7 +76,7 @@ impl Report {
         } else if serde_json::to_vec(&self.failures).is_ok_and(|text| text.len() < LIST_BYTES) {
             self.failed += 1;
             self.failures.push(failed);
-        } else if self.running().is_some() && self.recounted > 0 {
+        } else if is_of_resync && self.recounted > 0 {
             self.recounted -= 1;
         } else {
             self.failed += 1;
@@ -164,12 +164,15 @@ mod tests {
         let mut report = Report::default();
         for round in 1..=3 {
             for number in 0..50 {
-                report.fail(FailedVersion {
-                    key: number.to_string(),
-                    version: "v".to_owned(),
-                    error: "x".repeat(1_000),
-                    time: String::new(),
-                });
+                report.fail(
+                    FailedVersion {
+                        key: number.to_string(),
+                        version: "v".to_owned(),
+                        error: "x".repeat(1_000),
+                        time: String::new(),
+                    },
+                    round > 1,
+                );
             }
             report.begin_resync(round, true);
             assert_eq!((report.failed, &*report.failures[0].key), (50, "0"));

@@ -86,6 +86,7 @@ impl ReplicationLink {
         let mut saved_at = clock::now();
         // Keys up to this one have had an early attempt. `None` once all have.
         let mut ahead = Some(String::new());
+        let mut has_rechecked = false;
         loop {
             let page = self.page(&resync.after).await;
             let Some((mut keys, is_last)) = job.report(page.map_err(JobError::transient)) else {
@@ -103,6 +104,11 @@ impl ReplicationLink {
                 resync.keys += (count - keys.len()) as u64;
                 if is_last && done.is_ok() {
                     done = self.recheck_all().await;
+                } else if ahead.is_none() && !has_rechecked {
+                    // Keys that keep waiting must not delay the repair of others.
+                    let rechecked = self.recheck_all().await;
+                    has_rechecked = rechecked.is_ok();
+                    done = done.and(rechecked);
                 }
                 resync.error = done.err().map(|error| error.to_string());
                 if resync.error.is_none() {

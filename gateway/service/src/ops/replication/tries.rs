@@ -3,9 +3,10 @@
 //! An unknown error may be the site's or the object's. It is the object's once there is a
 //! *witness*: an upload of another key that began after one failure, and succeeded before a later
 //! attempt that also fails. The witness must be at least as large, because a nearly full site
-//! still accepts small objects.
+//! still accepts small objects. An upload that had been failing too shows the opposite: the site
+//! was at fault.
 //!
-//! Always true: forgetting this state, as a restart does, only delays the decision.
+//! Always true: forgetting this state, as a restart does, never causes a change to be abandoned.
 //!
 //! Elsewhere: classifying errors (`failure`), and acting on the decision (`outcome`).
 
@@ -16,7 +17,7 @@ use minikv_base::ids::GroupId;
 use minikv_cluster::kv::{FeedPosition, Revision};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::failure::{Blame, FEW_TRIES};
+use super::failure::{Blame, FEW_TRIES, MANY_TRIES};
 
 /// Objects up to this size count as equally large.
 const SMALL_BYTES: u64 = 1 << 10;
@@ -51,11 +52,17 @@ pub struct Attempt {
     before: Option<Failures>,
     /// The version's size, once its upload has begun.
     pub upload_bytes: Option<u64>,
+    /// Set for tags and locks, which a resync can send even after newer versions.
+    pub is_repairable: bool,
 }
 
 impl Attempt {
     pub fn is_retry(&self) -> bool {
         self.before.is_some()
+    }
+
+    pub fn is_of_resync(&self) -> bool {
+        !matches!(self.id.1, Step::Change(..))
     }
 
     pub fn is_early(&self) -> bool {
@@ -73,6 +80,8 @@ struct Failures {
     after: u64,
     /// The size of the largest witness.
     witness_bytes: Option<u64>,
+    /// The failures that followed a sufficient witness.
+    witnessed: u32,
     is_abandoned: bool,
 }
 
@@ -97,13 +106,17 @@ impl Tries {
                 timing,
                 before,
                 upload_bytes: None,
+                is_repairable: false,
             })
     }
 
     pub fn succeed(&mut self, attempt: &Attempt) {
         self.failing.remove(&attempt.id);
+        let has_recovered = attempt.before.is_some_and(|before| before.count > 0);
         for ((key, _), failures) in &mut self.failing {
-            if *key != attempt.id.0 && attempt.number > failures.after {
+            if has_recovered {
+                (failures.witness_bytes, failures.witnessed) = (None, 0);
+            } else if *key != attempt.id.0 && attempt.number > failures.after {
                 failures.witness_bytes = failures.witness_bytes.max(attempt.upload_bytes);
             }
         }
@@ -134,15 +147,20 @@ impl Tries {
         let is_overdue = now.saturating_sub(failures.since) >= PATIENCE;
         let has_witness = attempt
             .before
-            .and_then(|before| before.witness_bytes)
+            .and_then(|before| before.witness_bytes.min(failures.witness_bytes))
             .is_some_and(|bytes| {
                 is_overdue || Some(bytes.max(SMALL_BYTES)) >= attempt.upload_bytes
             });
+        failures.witnessed += u32::from(has_witness && blame != Blame::Site);
         match blame {
             Blame::Site => false,
             Blame::Object { tries } => failures.count >= tries,
             Blame::Unknown { .. } if is_listed => failures.count >= FEW_TRIES,
-            Blame::Unknown { tries } => has_witness && failures.count >= tries,
+            Blame::Unknown { .. } if attempt.is_repairable && failures.count >= MANY_TRIES => true,
+            // Only the first few failures may precede the witness, because a site can recover gradually.
+            Blame::Unknown { tries } => {
+                failures.count >= tries && failures.witnessed > tries.saturating_sub(FEW_TRIES)
+            }
         }
     }
 
@@ -163,8 +181,16 @@ impl Tries {
         });
     }
 
-    pub fn forget_all(&mut self) {
-        self.failing.clear();
+    pub fn forget_changes(&mut self) {
+        self.failing
+            .retain(|(_, step), _| !matches!(step, Step::Change(..)));
+    }
+
+    /// Allows new attempts of a step if it was abandoned.
+    pub fn revive(&mut self, key: &str, step: Step) {
+        if self.begin(key, step, Timing::InOrder).is_none() {
+            self.forget(key, step);
+        }
     }
 }
 
@@ -215,6 +241,24 @@ mod tests {
         let (last, after) = (upload(tries, "bad", 5_000), upload(tries, "good", 5_000));
         tries.succeed(&after);
         assert!(!tries.fail(&last, UNKNOWN, false, START));
+    }
+
+    #[test]
+    fn gradual_recovery_of_the_site_abandons_nothing() {
+        for (blame, was_failing) in [
+            (UNKNOWN, true),
+            (Blame::Unknown { tries: MANY_TRIES }, false),
+        ] {
+            let tries = &mut Tries::default();
+            assert!((0..50).all(|_| !is_abandoned(tries, blame, START)));
+            if was_failing {
+                let other = upload(tries, "other", 5_000);
+                assert!(!tries.fail(&other, blame, false, START));
+            }
+            let other = upload(tries, "other", 5_000);
+            tries.succeed(&other);
+            assert!((0..8).all(|_| !is_abandoned(tries, blame, START)));
+        }
     }
 
     #[test]

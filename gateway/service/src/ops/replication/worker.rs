@@ -105,6 +105,10 @@ impl EarlyReceiver for ReplicationLink {
         self.may_accept_others.load(Ordering::Relaxed)
     }
 
+    fn confirm_early(&self) {
+        self.tries.lock().forget_changes();
+    }
+
     async fn take_early(&self, change: &KeyChange) -> Result<(), SendError> {
         self.doubt_until(change.time_ms + 1);
         self.replicate(change, Timing::Early).await
@@ -137,8 +141,12 @@ impl ReplicationLink {
             return Ok(());
         };
         let is_version = matches!(change.kind, ChangeKind::Put | ChangeKind::DeleteMarker);
+        attempt.is_repairable = !is_version;
         let resync = self.resyncs().filter(|_| is_version);
         if let Some(is_asked) = resync {
+            if !attempt.is_retry() {
+                self.tries.lock().revive(&key, Step::Compare);
+            }
             // Older versions go first, because a version cannot be inserted below a newer one.
             let mut older = self
                 .versions_here(&key)
@@ -150,7 +158,7 @@ impl ReplicationLink {
         }
         let is_unsure = resync.is_some() || attempt.is_retry() || self.is_unsure(change.time_ms);
         let result = self.carry(change, source, is_unsure, &mut attempt).await;
-        if !attempt.is_early() && result.as_ref().is_err_and(ReplicateError::needs_client) {
+        if result.as_ref().is_err_and(ReplicateError::needs_client) {
             self.counts.skipped.fetch_add(1, Ordering::Relaxed);
         }
         if self.settle(source, &attempt, result).await? != Some(true) {
@@ -160,7 +168,7 @@ impl ReplicationLink {
         if !self.is_listed(source) {
             return Ok(());
         }
-        // If this fails, the queue offers the change again.
+        // If this fails, the failure stays listed until a resync, and the change must not be resent.
         self.doubt_until(change.time_ms + 1);
         if is_version {
             self.unlist(source).await
