@@ -259,7 +259,7 @@ step_proxies() {
 step listen-addresses full 5 release
 step_listen_addresses() {
   apt_install iproute2
-  PYTHONPATH=$PWD/compat-tests python3 -m network.listen_addresses "$minikv"
+  python3 -m network.listen_addresses "$minikv"
 }
 
 step minio-migration full 30 more-tools

@@ -14,7 +14,7 @@ from functools import partial
 from statistics import median
 
 from listings import cpu_ms
-from migration.object_history import Migration, started
+from migration.object_history import SECRET, Migration, started
 from migration.source_changes import Bucket
 
 
@@ -28,8 +28,8 @@ def measure(m: Migration, run: Callable[[], object]) -> tuple[float, float]:
     return time.monotonic() - began, cpu_seconds() - used
 
 
-def compare(m: Migration, title: str, bucket: str) -> float:
-    commands: list[Callable[[], object]] = [partial(m.run_import, "--bucket", bucket), partial(m.mc, f"mirror old/{bucket} new/{bucket}")]
+def compare(m: Migration, title: str, bucket: str, *options: str) -> float:
+    commands: list[Callable[[], object]] = [partial(m.run_import, "--bucket", bucket, *options), partial(m.mc, f"mirror old/{bucket} new/{bucket}")]
     commands[0]()
     runs = [[measure(m, command) for command in commands] for _ in range(5)]
     (ours, our_cpu), (theirs, their_cpu) = (map(median, zip(*results, strict=True)) for results in zip(*runs, strict=True))
@@ -49,6 +49,9 @@ def main() -> None:
             ratios.append(compare(m, name.capitalize(), name))
         m.mc("ilm rule add --expire-days 90 old/versioned")
         ratios.append(compare(m, "Versioned, with a lifecycle rule", "versioned"))
+        # Exempt from the limit: MinIO does not reveal whether it lists all tags for such a key.
+        m.mc(f"admin accesskey create old --access-key service --secret-key {SECRET}")
+        compare(m, "Plain, with a service account", "plain", "--from-access-key", "service", "--from-secret-key", SECRET)
     sys.exit(max(ratios) > 2)
 
 

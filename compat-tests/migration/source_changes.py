@@ -13,9 +13,9 @@ import socket
 import subprocess
 import sys
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -83,16 +83,36 @@ class Bucket:
         assert history(self.m.old, self.name) == history(self.m.new, self.name)
 
 
-def pending_deletions_do_not_stop_the_import(m: Migration) -> None:
-    bucket, address = Bucket(m, "pending", True), f"127.0.0.1:{next(PORTS)}"
-    process, replica = m.start_minio("replica", address), client(address)
-    replica.create_bucket(Bucket="pending")
-    set_versioning(replica, "pending", "Enabled")
-    m.mc(f"replicate add old/pending --remote-bucket http://{KEY}:{SECRET}@{address}/pending --replicate delete,delete-marker")
-    ids = {key: bucket.put(key) for key in ["k", "k", "marked", "only", "read", "rerun", "z"]}
-    ids["marked"], ids["parts"] = m.old.delete_object(Bucket="pending", Key="marked")["VersionId"], bucket.put_in_parts("parts")
-    until("MinIO has replicated", lambda: len(history(replica, "pending")) == 9)
+@contextmanager
+def replica_that_goes_offline(m: Migration, name: str) -> Iterator[None]:
+    address = f"127.0.0.1:{next(PORTS)}"
+    process, replica = m.start_minio(f"replica-{name}", address), client(address)
+    replica.create_bucket(Bucket=name)
+    set_versioning(replica, name, "Enabled")
+    m.mc(f"replicate add old/{name} --remote-bucket http://{KEY}:{SECRET}@{address}/{name} --replicate delete,delete-marker")
+    yield
+    until("MinIO has replicated", lambda: len(history(replica, name)) == len(history(m.old, name)))
     process.kill()
+
+
+def listing_that_ends_at_pending_deletions_is_reported(m: Migration) -> None:
+    bucket = Bucket(m, "cut", True)
+    with replica_that_goes_offline(m, "cut"):
+        bucket.fill(1010)
+    for line in history(m.old, "cut")[2:-1]:
+        m.old.delete_object(Bucket="cut", Key=line["Key"], VersionId=line["VersionId"])
+    done = bucket.run("--no-settings", code=1)
+    assert done["copied"] == 2 and "keys after a0001" in done["stderr"], done
+    for line in history(m.old, "cut"):
+        m.old.delete_object(Bucket="cut", Key=line["Key"], VersionId=line["VersionId"])
+    assert "lists nothing" in bucket.run("--no-settings")["stderr"]
+
+
+def pending_deletions_do_not_stop_the_import(m: Migration) -> None:
+    bucket = Bucket(m, "pending", True)
+    with replica_that_goes_offline(m, "pending"):
+        ids = {key: bucket.put(key) for key in ["k", "k", "marked", "only", "read", "rerun", "z"]}
+        ids["marked"], ids["parts"] = m.old.delete_object(Bucket="pending", Key="marked")["VersionId"], bucket.put_in_parts("parts")
     for key in ["k", "marked", "only"]:
         m.old.delete_object(Bucket="pending", Key=key, VersionId=ids[key])
     for key in ["read", "parts"]:
@@ -151,6 +171,7 @@ def removed_settings_cause_warnings(m: Migration) -> None:
         "retention": ("retention set --default governance 1d {}", "retention clear --default {}"),
         "quota": ("quota set {} --size 1GiB", "quota clear {}"),
         "former": (f"admin user add old former {SECRET}", "admin user rm old former"),
+        "group team": ("admin group add old team former", "admin group rm old team"),
     }
     for is_removed in [False, True]:
         for commands in settings.values():
@@ -158,7 +179,7 @@ def removed_settings_cause_warnings(m: Migration) -> None:
         for options in [[], ["--dry-run"], []]:
             text = bucket.run("--iam", *options)["stderr"]
             assert all((name in text) == is_removed for name in settings), text
-    assert bucket.run("--no-settings")["warnings"] == []
+    assert len(bucket.run("--no-settings")["warnings"]) == 2
 
 
 def resumed_versioning_causes_a_warning(m: Migration) -> None:
@@ -225,6 +246,7 @@ def rerun_reads_only_what_has_changed(m: Migration) -> None:
 
 def rerun_reports_tags_that_the_listing_omits(m: Migration) -> None:
     bucket = Bucket(m, "denied")
+    bucket.put("open")
     bucket.put("secret")
     bucket.run()
     m.old.put_object_tagging(Bucket="denied", Key="secret", Tagging=tagging("new"))
@@ -233,6 +255,7 @@ def rerun_reports_tags_that_the_listing_omits(m: Migration) -> None:
     (m.home / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
     m.mc(f"admin accesskey create old --access-key narrow --secret-key {SECRET} --policy policy.json")
     assert "s3:GetObjectTagging" in bucket.run("--from-access-key", "narrow", "--from-secret-key", SECRET, code=1)["stderr"]
+    assert sum("/denied/open" in line for line in bucket.requests) == 1
 
 
 def metadata_name_that_breaks_the_listing_is_copied(m: Migration) -> None:
@@ -261,6 +284,7 @@ def main() -> None:
             rerun_reports_tags_that_the_listing_omits,
             metadata_name_that_breaks_the_listing_is_copied,
             pending_deletions_do_not_stop_the_import,
+            listing_that_ends_at_pending_deletions_is_reported,
         ]:
             if any(part in test.__name__ for part in arguments.tests or [""]):
                 try:

@@ -13,7 +13,9 @@ use minikv_service::outbound::xml::Element;
 use super::listing::BucketListing;
 use super::omissions;
 use super::report::Report;
-use super::settings::{Buckets, LOCK, document_of, get, is_denied, is_not_offered, put};
+use super::settings::{
+    Buckets, LIFECYCLE, LOCK, POLICY, document_of, get, is_denied, is_not_offered, put,
+};
 use super::transfer::{at_source, expect};
 use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
@@ -236,6 +238,12 @@ impl Buckets<'_> {
         if self.with_settings {
             self.copy_late_settings(prepared.lock.clone(), report)
                 .await?;
+        } else {
+            // These two expose or delete data, so they are checked even with --no-settings.
+            for setting in [POLICY, LIFECYCLE] {
+                let read = get(self.source, self.from, setting.1).await;
+                self.warn_if_removed(setting, &read, report).await?;
+            }
         }
         match prepared.at_the_end {
             Versioning::Suspended if !self.is_dry_run => {

@@ -5,7 +5,7 @@
 //! complete key. Only a key that fills a whole page needs version markers.
 //!
 //! Always true:
-//! * a change to one key never hides another;
+//! * a deleted marker never hides another key;
 //! * a listing that loops is reported as an error.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -16,6 +16,7 @@ use crate::exit::{Exit, Failure};
 
 /// How often a key that spans pages is listed again because it has changed.
 const MAX_RESTARTS: u32 = 10;
+const PAGE_LINES: usize = 1_000;
 /// MinIO appends the ID of its cached listing to a key marker. Without it, each page starts a new scan.
 const CACHE_SUFFIX: &str = "[minio_cache:";
 
@@ -26,6 +27,8 @@ impl<'a> BucketListing<'a> {
             complete: VecDeque::new(),
             next: None,
             began: false,
+            last_key: None,
+            cut_after: None,
             circle: CycleDetector::default(),
         }
     }
@@ -82,6 +85,9 @@ pub struct KeyIterator<'a> {
     complete: VecDeque<Key>,
     next: Option<PageMarker>,
     began: bool,
+    last_key: Option<String>,
+    /// The last key so far, if a whole page of keys follows it that MinIO omits. MinIO ends the listing there.
+    pub cut_after: Option<String>,
     circle: CycleDetector,
 }
 
@@ -96,16 +102,7 @@ impl KeyIterator<'_> {
 
     async fn advance(&mut self) -> Result<(), Failure> {
         for restarts in 0..=MAX_RESTARTS {
-            let VersionPage {
-                mut lines,
-                mut next,
-            } = self.listing.page(self.next.as_ref()).await?;
-            if let Some(PageMarker::Versions { key, id }) = &self.next
-                && id.is_empty()
-            {
-                // Some stores include the marker's own key.
-                lines.retain(|(name, _)| name != key);
-            }
+            let VersionPage { lines, mut next } = self.listing.page(self.next.as_ref()).await?;
             let repeats = match lines.first() {
                 Some(first) => restarts == 0 && self.circle.closes(first),
                 // For an empty page, only the continuation marker can reveal a loop.
@@ -114,14 +111,31 @@ impl KeyIterator<'_> {
             if repeats {
                 break;
             }
-            let mut keys = by_key(lines);
+            let mut keys = by_key(lines, next.as_ref());
+            // Some stores include the marker's own key.
+            keys.retain(|key| Some(&key.name) != self.last_key.as_ref());
+            if !keys.is_empty() {
+                self.cut_after = None;
+            }
             if let Some(marker @ PageMarker::Versions { key: sent, .. }) = &next
                 && let Some(mut last) = keys.pop_back()
             {
                 let suffix = cache_suffix(sent, &last.name);
                 if keys.is_empty() {
                     if !self.read_rest(&mut last, marker.clone()).await? {
-                        continue;
+                        if restarts < MAX_RESTARTS {
+                            continue;
+                        }
+                        let what = format!(
+                            "the versions of {} keep changing while they are listed",
+                            last.name
+                        );
+                        return Err(
+                            Failure::new(Exit::Failure, what).fix("run the same command again")
+                        );
+                    }
+                    if !suffix.is_empty() && last.versions.len() < PAGE_LINES {
+                        self.cut_after = Some(last.name.clone());
                     }
                     keys.push_back(last);
                 }
@@ -129,6 +143,9 @@ impl KeyIterator<'_> {
                     key: format!("{}{suffix}", key.name),
                     id: String::new(),
                 });
+            }
+            if let Some(last) = keys.back() {
+                self.last_key = Some(last.name.clone());
             }
             (self.complete, self.next) = (keys, next);
             return Ok(());
@@ -175,7 +192,7 @@ fn cache_suffix<'a>(marker: &'a str, key: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-fn by_key(lines: Vec<(String, Version)>) -> VecDeque<Key> {
+fn by_key(lines: Vec<(String, Version)>, next: Option<&PageMarker>) -> VecDeque<Key> {
     let mut keys = VecDeque::<Key>::new();
     for (name, version) in lines {
         match keys.back_mut() {
@@ -186,6 +203,14 @@ fn by_key(lines: Vec<(String, Version)>) -> VecDeque<Key> {
             }),
         }
     }
+    // The key at which the page was cut must be the last, even if delete markers were listed after it.
+    if let (Some(PageMarker::Versions { key, .. }), Some(last)) = (next, keys.back())
+        && *key != last.name
+        && cache_suffix(key, &last.name).is_empty()
+    {
+        keys.make_contiguous()
+            .sort_by(|one, other| one.name.cmp(&other.name));
+    }
     keys
 }
 
@@ -195,6 +220,16 @@ mod tests {
 
     fn line(key: &str) -> (String, Version) {
         (key.into(), Version::default())
+    }
+
+    #[test]
+    fn key_at_which_the_page_was_cut_comes_last() {
+        let next = PageMarker::Versions {
+            key: "z".into(),
+            id: "1".into(),
+        };
+        let keys = by_key(["b", "z", "a"].map(line).into(), Some(&next));
+        assert!(keys.iter().map(|key| key.name.as_str()).eq(["a", "b", "z"]));
     }
 
     #[test]

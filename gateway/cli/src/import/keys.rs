@@ -216,6 +216,10 @@ impl OneBucket<'_> {
     ) -> Result<Copied, Failure> {
         let copied = match self.transfer.copy(key, version, current).await {
             Err(failure) if self.source.was_deleted(key, version, &failure).await => {
+                if is_transient(&failure) {
+                    self.report.advise(&format!("skipped version {} of {key}, which is no longer listed: {}", version.id, failure.what),
+ "check that it was deleted; a source with offline drives can respond in the same way");
+                }
                 return Ok(Copied::Gone);
             }
             copied => copied?,

@@ -4,11 +4,15 @@ use http::Method;
 use serde_json::Value;
 
 use super::headers;
-use super::settings::{Buckets, parsed};
+use super::report::Report;
+use super::settings::{Buckets, get, parsed};
 use super::transfer::{at_source, is_transient};
 use crate::client::{CliClient, ClientCall};
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::output::Output;
+
+const AWAIT_REPLICATION: &str =
+    "import again once MinIO has replicated its deletions: mc replicate status";
 
 pub fn admin_call(name: &str) -> ClientCall {
     ClientCall::new(Method::GET).path(&format!("/minio/admin/v3/{name}"))
@@ -40,6 +44,25 @@ pub fn warn_of_hidden_objects(output: Output) {
         "MinIO's listing hides an object such as a/b if a is also an object, and an import cannot copy hidden objects",
         "search MinIO's drives for them before you retire it (docs/import.md#hidden-objects)",
     );
+}
+
+/// MinIO ends a listing at a page of keys whose deletion it has yet to replicate.
+pub fn cut_listing(last_key: &str) -> Failure {
+    let what = format!(
+        "keys after {last_key} may be missing, because MinIO stops listing at 1,000 pending deletions"
+    );
+    Failure::new(Exit::Failure, what).fix(AWAIT_REPLICATION)
+}
+
+/// If the first page has only pending deletions, the bucket seems empty.
+pub async fn warn_if_seemingly_empty(buckets: &Buckets<'_>, report: &Report) {
+    if report.listed.get() == 0
+        && get(buckets.source, buckets.from, "replication")
+            .await
+            .is_ok()
+    {
+        report.advise("MinIO lists nothing, which it also does if the first 1,000 keys have pending deletions", AWAIT_REPLICATION);
+    }
 }
 
 /// The permissions of the source's access key.

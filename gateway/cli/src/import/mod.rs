@@ -252,6 +252,9 @@ impl Import<'_> {
         };
         let prepared = buckets.prepare(report).await?;
         self.objects(&buckets, &prepared, report).await?;
+        if self.minio.initialized() {
+            minio::warn_if_seemingly_empty(&buckets, report).await;
+        }
         // With --no-settings, an access key with only list and read permissions is enough, unless
         // the bucket is known to use object lock.
         let is_lock = |attribute| attribute != Attribute::Tags && prepared.has_lock();
@@ -326,6 +329,9 @@ impl Import<'_> {
         let ours = prepared.exists.then(|| VersionLookup::new(here));
         let both = stream::try_unfold((theirs, ours), |(mut theirs, mut ours)| async move {
             let Some(key) = theirs.next().await.map_err(at_source)? else {
+                if let Some(last) = &theirs.cut_after {
+                    report.failure("", minio::cut_listing(last));
+                }
                 return Ok(None);
             };
             let here = match &mut ours {

@@ -108,7 +108,7 @@ impl Refresh<'_> {
         pair: (&Version, &Version),
         is_newest: bool,
     ) -> Result<Outcome, Failure> {
-        if self.evidence.is_unchanged(pair.0, pair.1, clock::wall_ms()) {
+        if self.is_unchanged(key, pair).await {
             return Ok(Outcome::Done);
         }
         match Box::pin(self.compare(key, here, pair, is_newest)).await {
@@ -123,6 +123,27 @@ impl Refresh<'_> {
             }
             outcome => outcome,
         }
+    }
+
+    /// Whether the listings, and at most a request for the tags, show that there is nothing to update.
+    async fn is_unchanged(&self, key: &str, (version, copy): (&Version, &Version)) -> bool {
+        let (transfer, now_ms) = (self.transfer, clock::wall_ms());
+        if self.evidence.is_unchanged(version, copy, now_ms) {
+            return true;
+        }
+        let if_untagged = ListingEvidence {
+            source_shows_all_tags: true,
+            ..self.evidence
+        };
+        if !if_untagged.is_unchanged(version, copy, now_ms) {
+            return false;
+        }
+        let _permit = transfer.permits.acquire().await;
+        let call = transfer.read(Method::GET, ImportedVersion { key, version });
+        // After a failure, `compare` repeats the request and reports the result.
+        let call = call.query(Attribute::Tags.resource(), "").once();
+        let tagging = Box::pin(transfer.source.send_xml(call)).await;
+        tagging.is_ok_and(|tagging| tag_set(&tagging).is_empty())
     }
 
     fn of_copy(&self, method: Method, key: &str, copy: &Version) -> ClientCall {

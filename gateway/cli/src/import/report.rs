@@ -17,7 +17,7 @@ use crate::output::Output;
 
 /// Maximum number of uncopied items that are listed again at the end. Each one is also reported
 /// when it occurs.
-const MAX_NAMED: usize = 100;
+pub const MAX_NAMED: usize = 100;
 
 /// Counts versions of one bucket; delete markers are versions, too.
 pub struct Report {

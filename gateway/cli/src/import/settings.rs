@@ -34,9 +34,9 @@ const BEFORE: [Setting; 4] = [
     ("default encryption", "encryption"),
     ("website", "website"),
 ];
-const LIFECYCLE: Setting = ("lifecycle rules", "lifecycle");
+pub(super) const LIFECYCLE: Setting = ("lifecycle rules", "lifecycle");
 pub(super) const LOCK: Setting = ("default retention", "object-lock");
-const POLICY: Setting = ("policy", "policy");
+pub(super) const POLICY: Setting = ("policy", "policy");
 const ACL: Setting = ("public access", "acl");
 /// Settings that are never copied, each with advice.
 const NEVER: [(Setting, &str); 2] = [

@@ -17,6 +17,7 @@ use serde::Deserialize;
 
 use super::ImportArgs;
 use super::minio::admin_call;
+use super::report::MAX_NAMED;
 use super::transfer::at_source;
 use crate::apply;
 use crate::client::{CliClient, ClientCall};
@@ -54,6 +55,30 @@ fn chosen_objects(DeclaredQuota { bytes, objects }: DeclaredQuota) -> Option<u64
     }
     .with_objects();
     objects.filter(|_| objects != implied.objects)
+}
+
+/// The default tenant's groups, users and access keys.
+fn identities(state: &DeclaredState, with_disabled: bool) -> BTreeSet<String> {
+    let groups = state
+        .groups
+        .iter()
+        .map(|it| ("group", &it.name, &it.tenant, it.enabled));
+    let users = state
+        .users
+        .iter()
+        .map(|it| ("user", &it.name, &it.tenant, it.enabled));
+    let keys = state
+        .keys
+        .iter()
+        .map(|it| ("access key", &it.access_key, &it.tenant, it.enabled));
+    groups
+        .chain(users)
+        .chain(keys)
+        .filter(|(_, _, tenant, enabled)| {
+            tenant.is_default() && (with_disabled || *enabled != Some(false))
+        })
+        .map(|(kind, name, ..)| format!("{kind} {name}"))
+        .collect()
 }
 
 pub fn read_archive(path: &Path) -> Result<Vec<u8>, Failure> {
@@ -125,23 +150,14 @@ impl<'a> IamImport<'a> {
         Ok(())
     }
 
-    /// This covers removed users too, because each has an access key with its name.
-    fn warn_of_removed_keys(&self, ours: &DeclaredState, imported: &DeclaredState) {
-        let known: BTreeSet<_> = imported.keys.iter().map(|key| &key.access_key).collect();
-        let others: Vec<_> = ours
-            .keys
-            .iter()
-            .filter(|key| {
-                key.tenant.is_default()
-                    && key.enabled != Some(false)
-                    && !known.contains(&key.access_key)
-            })
-            .map(|key| key.access_key.as_str())
-            .collect();
+    fn warn_of_removed(&self, ours: &DeclaredState, imported: &DeclaredState) {
+        let others = &identities(ours, false) - &identities(imported, true);
         if !others.is_empty() {
+            let named: Vec<_> = others.iter().take(MAX_NAMED).map(String::as_str).collect();
             let text = format!(
-                "access keys that are not part of this import stay active at the destination: {}",
-                others.join(", ")
+                "not part of this import, but still active at the destination ({} in all): {}",
+                others.len(),
+                named.join(", ")
             );
             self.output.hint(&visible(&text), REMOVE_TOO);
         }
@@ -175,7 +191,7 @@ impl<'a> IamImport<'a> {
         })?;
         let ours = apply::export(&self.admin).await?;
         Self::check_not_shadowed(&ours, &converted.state)?;
-        self.warn_of_removed_keys(&ours, &converted.state);
+        self.warn_of_removed(&ours, &converted.state);
         let existing = if self.args.overwrite_iam {
             ExistingItems::Update
         } else {
