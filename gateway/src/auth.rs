@@ -25,8 +25,10 @@ pub mod anonymous {
 pub mod authenticate {
     pub use minikv_model::auth::authenticate::{
         AuthError, ExpectedScope, MAX_SKEW, Payload, Proof, RequestHead, UNSIGNED_ALLOWED,
-        authenticate, authenticate_form, authenticate_whole, authenticate_with_body,
+        authenticate_form,
     };
+
+    pub use crate::release_0_4::auth::{authenticate, authenticate_whole, authenticate_with_body};
 
     #[deprecated(note = "use `ExpectedScope`")]
     pub use self::ExpectedScope as Expected;

@@ -1,6 +1,8 @@
 //! The operations of the Rust API that are wrappers since release 0.4.
 
+use minikv::auth::authenticate::{AuthError, ExpectedScope, RequestHead, authenticate};
 use minikv::auth::caller::Caller;
+use minikv::auth::canonical::query_pairs;
 use minikv::auth::principal::Principal;
 use minikv::object::acl::RequestedAcl;
 use minikv::object::complete_plan::ListedPart;
@@ -10,7 +12,7 @@ use minikv::ops::{self, CopySource, OpError, VersionRef};
 use minikv::store::{LockMode, Retention};
 use minikv::tenancy::bucket::BucketRef;
 
-use crate::wire::world::{ACCESS_KEY, World};
+use crate::wire::world::{ACCESS_KEY, Payload, World};
 
 /// A bucket with object lock that holds `k`, and that object's version ID.
 async fn with_object() -> (World, Caller, String) {
@@ -167,4 +169,30 @@ async fn version_is_copied_whole_and_as_a_part() {
     for path in ["/bucket/whole", "/bucket/parts"] {
         assert_eq!(world.get(path).send().await.text(), "content");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn authenticate_rejects_a_signed_header_that_is_only_in_the_url() {
+    let world = World::start().await;
+    let put = world
+        .put("/bucket/k?x-amz-acl=private")
+        .with("x-amz-acl", "private");
+    let (mut request, _) = put.payload(Payload::Presigned(600)).build();
+    let query = query_pairs(request.uri().query().unwrap()).unwrap();
+    let scope = ExpectedScope {
+        service: "s3",
+        region: None,
+    };
+    let now = minikv_core::env::clock::wall_ms() / 1_000;
+    for expected in [None, Some(AuthError::Signature)] {
+        let head = RequestHead {
+            method: request.method(),
+            path: "/bucket/k",
+            query: &query,
+            headers: request.headers(),
+        };
+        assert_eq!(authenticate(head, &*world.keys, scope, now).err(), expected);
+        request.headers_mut().remove("x-amz-acl");
+    }
+    world.stop().await;
 }
