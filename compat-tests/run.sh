@@ -99,7 +99,7 @@ start_server() { # SCHEME
 
 start_server_and_proxy() {
   local port home=$scratch/proxy
-  MINIKV_TRUSTED_PROXIES=127.0.0.1 start_server http
+  MINIKV_TRUSTED_PROXIES=127.0.0.1 MINIKV_MINIO_ADMIN=true start_server http
   port=$(free_port)
   mkdir "$home"
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=proxy -addext subjectAltName=IP:127.0.0.1,DNS:localhost \

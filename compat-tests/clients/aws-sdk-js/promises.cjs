@@ -7,7 +7,7 @@ const sdk = require("@aws-sdk/client-s3");
 const { Upload } = require("@aws-sdk/lib-storage");
 const { getSignedUrl } = require("@aws-sdk/s3-request-presigner");
 
-const { ENDPOINT, BUCKET, DATA, RESULTS, SCHEME } = process.env;
+const { ENDPOINT, BUCKET, DATA } = process.env;
 const Bucket = BUCKET;
 const s3 = new sdk.S3({ endpoint: ENDPOINT, forcePathStyle: true });
 const bytes = async (answer) => Buffer.from(await answer.Body.transformToByteArray());
@@ -73,12 +73,4 @@ const promises = {
   },
 };
 
-(async () => {
-  console.log("@aws-sdk/client-s3", require("@aws-sdk/client-s3/package.json").version);
-  for (const [name, promise] of Object.entries(promises)) {
-    let outcome = "ok", reason = "";
-    try { await promise(); } catch (error) { outcome = "FAIL"; reason = `${error.name}: ${error.message}`.replace(/\s+/g, " ").slice(0, 300); }
-    console.log(`  ${outcome.padEnd(5)} aws-sdk-js/${SCHEME} ${name}${reason && ": " + reason}`);
-    fs.appendFileSync(RESULTS, ["aws-sdk-js", SCHEME, name, outcome, reason].join("\t") + "\n");
-  }
-})();
+require("../recording.cjs").run("@aws-sdk/client-s3", promises);

@@ -24,6 +24,16 @@ s3 = boto3.client("s3", endpoint_url=os.environ["ENDPOINT"])
 MIB = 1024 * 1024
 
 
+def lower_metadata_names(parsed, **_):
+    if "Metadata" in parsed:
+        parsed["Metadata"] = {name.lower(): value for name, value in parsed["Metadata"].items()}
+
+
+# These proxies capitalize the names of response headers.
+if os.environ.get("PROXY") in ("traefik", "caddy"):
+    s3.meta.events.register("after-call.s3", lower_metadata_names)
+
+
 def code_of(call, **arguments) -> str:
     try:
         call(**arguments)
@@ -352,7 +362,7 @@ def a_bucket_encrypts_by_default():
 
 def a_key_of_the_client_opens_what_it_sealed_over_https_only():
     key, other = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": b"k" * 32}, {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": b"o" * 32}
-    if os.environ["SCHEME"] == "http":
+    if os.environ["SCHEME"] == "http" or os.environ.get("PROXY"):
         assert code_of(s3.put_object, Bucket=BUCKET, Key="own", Body=b"x", **key) == "InvalidRequest"
         return
     s3.put_object(Bucket=BUCKET, Key="own", Body=b"mine", **key)

@@ -1,0 +1,1 @@
+"""Reverse proxies, the signed headers that they drop, and listen addresses."""
