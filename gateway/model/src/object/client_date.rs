@@ -15,7 +15,8 @@ pub fn parse_ms(text: &str) -> Option<u64> {
         return Some(seconds * 1_000);
     }
     // Old browsers append `; length=5`, and JavaScript appends `(Name of the Zone)`.
-    let text = text.split([';', '(']).next()?;
+    let has_zone = text.contains(" GMT");
+    let text = text.split(|c| c == ';' || (c == '(' && has_zone)).next()?;
     let text = text.trim().trim_matches('"').to_ascii_uppercase();
     let ms = numeric(&text).or_else(|| with_month_name(&text))?;
     Some(ms.max(0).unsigned_abs()).filter(|ms| ms / 1_000 <= LAST)
@@ -145,6 +146,7 @@ mod tests {
         for text in [
             "",
             "1683190800",
+            "Thu May 4 09:00:00 2023 (PST)",
             "2023-05-04T09:00:00",
             "04-05-23 09:00:00Z",
             "Thu, 4 May 2023 09:00:00",
