@@ -314,7 +314,6 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// The next version must find the keys that this one has written.
     #[test]
     fn short_and_long_keys_are_hashed_alike() {
         let mut stored = xxhash_rust::xxh3::Xxh3::new();
@@ -327,6 +326,7 @@ mod tests {
         }
     }
 
+    /// The next version must find the keys that this one has written.
     #[test]
     fn vshard_of_a_key_never_changes() {
         let bytes = [&1u64.to_le_bytes()[..], b"hello"].concat();

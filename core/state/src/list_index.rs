@@ -21,7 +21,7 @@ use super::read::Decisions;
 use super::write_set::{damaged, decode};
 
 /// A page with more lines is probably full, so it is allocated at once.
-const LINES_OF_SMALL_PAGE: usize = 4;
+const LINES_OF_SMALL_PAGE: usize = 16;
 
 pub(super) struct IndexListing<'a> {
     pub view: &'a dyn View,

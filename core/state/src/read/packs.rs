@@ -30,7 +30,7 @@ pub fn packing(view: &dyn View, vshard: VShard) -> Result<Option<row::Packing>, 
     row(view, &keys::packing(vshard))
 }
 
-/// Like `packing`, and whether the shard may have packs. In a shard without any, this reads one block.
+/// Like `packing`, and whether the shard may have packs. Their rows follow the `packing` row, so one scan finds both.
 pub fn packing_summary(
     view: &dyn View,
     vshard: VShard,

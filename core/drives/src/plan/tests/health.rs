@@ -17,6 +17,24 @@ fn tolerances(topology: &Topology, packs: &[StoredPack]) -> (Option<u32>, Option
 }
 
 #[test]
+fn packs_and_loose_bytes_are_counted_in_shards_with_either_or_both() {
+    let (topology, pack) = (Topology::uniform(1, 7), pack(1, "4+2", MIB, &SIX));
+    let mut rows = rows(std::slice::from_ref(&pack));
+    let packing = minikv_proto::row::Packing {
+        loose_bytes: 5,
+        ..Default::default()
+    };
+    for vshard in [VShard(0), VShard(1)] {
+        rows.0
+            .insert(keys::packing(vshard), packing.encode_to_vec().into());
+        rows.0
+            .insert(keys::loose(vshard, pack.id.0), Default::default());
+    }
+    let survey = survey(&rows, GROUP, &topology).unwrap();
+    assert_eq!((survey.packs, survey.loose_bytes), (1, 10));
+}
+
+#[test]
 fn offline_drive_lowers_the_margin_but_is_not_rebuilt() {
     let (mut topology, pack) = (Topology::uniform(1, 7), pack(1, "4+2", MIB, &SIX));
     drive(&mut topology, 1).is_online = false;
