@@ -6,6 +6,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from harness import until
+
 from .node import Node
 
 
@@ -23,6 +25,10 @@ def cost_ms(node: Node, work: Callable[[], object], times: int = 9) -> float:
         work()
         costs.append(cpu_ms(node) - before)
     return statistics.median(costs)
+
+
+def wait_until_idle(node: Node) -> None:
+    until("the server is idle", lambda: cost_ms(node, lambda: time.sleep(0.5), 1) < 10, 120)
 
 
 def peak_mib(node: Node, work: Callable[[], object]) -> int:

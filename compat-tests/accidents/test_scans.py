@@ -9,7 +9,7 @@ from functools import partial
 from harness import until
 
 from .cases import case
-from .cost import cost_ms, stays_level
+from .cost import cost_ms, stays_level, wait_until_idle
 from .disk import MIB
 from .lab import Lab, form_store
 from .node import Node
@@ -98,7 +98,7 @@ def polling_an_empty_queue_costs_the_same_after_many_jobs(lab: Lab, url: str = "
         assert min(keys).encode() in node.require("GET", url).body
         batch(node, [{"delete": f"data/{key}"} for key in keys])
         # The deletes start a checkpoint, whose CPU time would count as that of the polls.
-        time.sleep(1)
+        wait_until_idle(node)
         return cost_ms(node, lambda: node.require("GET", url), 21)
 
     # The highest cost on the way, because a merge may lower it for a while.
