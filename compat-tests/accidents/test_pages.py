@@ -6,6 +6,7 @@ import re
 import socket
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any
 from urllib.parse import quote
@@ -19,7 +20,7 @@ from .disk import MIB
 from .lab import Lab, form_store
 from .node import Node
 from .objects import in_parallel
-from .tenants import QUIET, add_gateway, add_quiet_tenant
+from .tenants import QUIET, add_gateway, add_quiet_tenant, assert_only_slow_down
 from .versions import enable_versioning
 
 BUDGET_MIB = 128
@@ -132,6 +133,7 @@ def admin_list(node: Node, topic: str, user: tuple[str, str] = ROOT) -> list[Any
 
 @case(quick=False, gateway={"gateway": True})
 def admin_lists_are_complete_with_and_without_pages(lab: Lab, gateway: bool = False) -> None:
+    lab.environment["MINIKV_LIMITS_MEMORY_MIB"] = str(BUDGET_MIB)
     node, names = lab.cluster(1)[0] if gateway else small_server(lab), [f"item-{number:04}" for number in range(1_100)]
     add_quiet_tenant(node)
     node.insist("policy", "attach", "tenant-admin", "--user", "app", "--tenant", "quiet", seconds=0)
@@ -162,6 +164,11 @@ def admin_lists_are_complete_with_and_without_pages(lab: Lab, gateway: bool = Fa
     info, own = (json.loads(front.require("GET", f"{MINIO}/{call}", b"", NO_BODY).body) for call in ("info", "datausageinfo"))
     assert (info["buckets"]["count"], info["usage"]["size"], own["bucketsSizes"][f"own-{names[-1]}"]) == (buckets, 5, 5)
     assert front.request("GET", "/admin/v1/users", b"", {"x-minikv-page": "end"}).status == 400
+    for url, count in ("/admin/v1/policies", 100), (f"{MINIO}/datausageinfo", 4):
+        with ThreadPoolExecutor(count) as pool:
+            calls = [pool.submit(front.request, "GET", url, b"", NO_BODY, 300) for _ in range(count)]
+        assert_only_slow_down([call.result() for call in calls])
+    assert all(call.result().ok for call in calls), "MinIO's lists do not wait for each other"
 
 
 @case(quick=False)
@@ -177,8 +184,9 @@ def large_admin_lists_fit_in_a_cgroup(lab: Lab) -> None:
         node.require("GET", url, b"", NO_BODY)
         assert_unread_responses_fit(node, 20, url)
     declare(node, "users", users[12_000:])
-    declare(node, "keys", [{"access-key": name, "secret": QUIET[1], "user": name, "policy": policy(15)} for name in names])
-    for topic, count in ("access-keys", len(names)), ("users", len(names)), ("groups", len(groups)):
+    for topic, count in ("users", len(names)), ("groups", len(groups)), ("access-keys", len(names)):
+        if topic == "access-keys":
+            declare(node, "keys", [{"access-key": name, "secret": QUIET[1], "user": name, "policy": policy(15)} for name in names])
         assert len(admin_list(node, topic)) == count
         assert_unread_responses_fit(node, 20, f"/admin/v1/{topic}")
     for url in "/admin/v1/state", f"{MINIO}/list-users":

@@ -14,6 +14,9 @@ import { Empty, Failure, Field, Head, Loading, Switch, Tag, tell, useLoad, useWo
 /** @typedef {import("../lib/permissions.js").Policy} Policy */
 /** @typedef {import("../lib/keys.js").Made} Made */
 
+/** @type {(one: { created: string }, other: { created: string }) => number} */
+const oldestFirst = (one, other) => one.created.localeCompare(other.created);
+
 /** @param {{ user: User }} props a user of an identity provider */
 function Sessions({ user }) {
   const { data, error, reload } = useLoad(() => ask("GET", path`/admin/v1/sessions?user=${user.name}&tenant=${user.tenant}`), []);
@@ -23,7 +26,7 @@ function Sessions({ user }) {
     <h3>Sessions</h3>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${data?.sessions.length === 0 && html`<p class="soft">No active sessions.</p>`}
     <ul class="keys members">
-      ${data?.sessions.map(
+      ${data?.sessions.toSorted(oldestFirst).map(
         (/** @type {{ id: string, kind: string, expires: string }} */ { id, kind, expires }) =>
           html`<li key=${id}>
             <span>${kind === "program" ? "Program" : "Console or terminal"}<small>Expires ${exactTime(expires)}</small></span>

@@ -20,7 +20,7 @@ use minikv_service::tenancy::page_memory::until_sent;
 use super::access::Administrator;
 use super::{HttpState, declared, refusal};
 
-/// What only root defines, and a server mostly keeps in memory anyway.
+/// Lists of settings that tenants cannot create.
 const SETTINGS: [&str; 4] = [
     "/admin/v1/identity-providers",
     "/admin/v1/rate-limits",

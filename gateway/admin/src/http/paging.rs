@@ -2,12 +2,13 @@
 //!
 //! Always true:
 //! * each page waits for memory, and the next is read only when the connection can take it;
-//! * if a later page fails, the response is aborted and its JSON is left unclosed.
+//! * if a later page keeps failing, the response is aborted and its JSON is left unclosed.
 //!
 //! Elsewhere: the headers (`tenancy::paging`), the lists (`lists`).
 
 use std::io;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::extract::FromRequestParts;
@@ -28,6 +29,8 @@ use super::{HttpState, refusal};
 
 /// What follows the elements of an array that is the last field of its object.
 const ARRAY_END: &str = "]}";
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+const RETRY_FOR: Duration = Duration::from_secs(60);
 
 /// The page that a client asks for. `None`: the whole list.
 pub(super) struct RequestedPage(pub Option<ListWindow>);
@@ -182,6 +185,20 @@ impl PagedList {
         Ok((until_sent(text.into(), memory), page.next))
     }
 
+    /// Waits out overload and elections, because it is too late to tell the client to retry.
+    async fn later_part(&mut self, from: Bytes) -> Result<(Bytes, Option<Bytes>), Response> {
+        let started = Instant::now();
+        loop {
+            match self.part(ListWindow::FIRST.at(from.clone()), false).await {
+                Err(response)
+                    if response.status() == StatusCode::SERVICE_UNAVAILABLE
+                        && started.elapsed() < RETRY_FOR => {}
+                result => return result,
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
     pub async fn send(mut self, asked: RequestedPage) -> Response {
         let window = asked.0.clone().unwrap_or(ListWindow::FIRST);
         let (first, next) = match self.part(window, asked.0.is_some()).await {
@@ -194,7 +211,7 @@ impl PagedList {
         let rest = stream::try_unfold((self, next), |(mut list, next)| async move {
             let Some(from) = next else { return Ok(None) };
             tokio::task::yield_now().await;
-            match list.part(ListWindow::FIRST.at(from), false).await {
+            match list.later_part(from).await {
                 Ok((text, next)) => Ok(Some((text, (list, next)))),
                 Err(response) => {
                     tracing::warn!(list = list.joiner.field, status = %response.status(), "a list was aborted because one of its pages failed");

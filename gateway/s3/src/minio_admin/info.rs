@@ -29,8 +29,8 @@ pub async fn info(
     let listed = admin
         .each_page(&Path::of(&["usage"]), "tenants", &mut add)
         .await;
-    // Totals of only some pages would be wrong.
-    if usage.last_tenant.is_some() {
+    // A degraded cluster still lists its nodes. Totals of only some pages would be wrong.
+    if usage.last_tenant.is_some() || listed.as_ref().is_err_and(|error| error.code == "SlowDown") {
         listed?;
     }
     Ok(AdminReply::Json(

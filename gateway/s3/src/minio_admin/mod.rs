@@ -314,7 +314,13 @@ async fn done(
         ldap_provider: ldap::provider(ctx, key.principal().tenant).await?,
         tenant: own.ok_or_else(|| unavailable("the caller's tenant no longer exists"))?,
     };
-    let reply = match run(call, &admin, &asked, body, parts, ctx).await? {
+    let reply = loop {
+        let result = run(call, &admin, &asked, body.clone(), parts, ctx).await;
+        if result.is_ok() || parts.method != Method::GET || !admin.memory.wait_for_turn().await {
+            break result?;
+        }
+    };
+    let reply = match reply {
         AdminReply::Nothing(status) => (status, "", Vec::new()),
         AdminReply::Json(text) => (StatusCode::OK, "application/json", text.into()),
         AdminReply::Sealed(value) => {

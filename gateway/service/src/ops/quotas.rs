@@ -197,7 +197,7 @@ async fn add_buckets(
 ) -> Result<(), KvError> {
     let mut ids: Vec<TenantId> = page.items.iter().map(|tenant| tenant.id).collect();
     let positions: BTreeMap<TenantId, usize> = ids.iter().copied().zip(0..).collect();
-    let (mut room, mut reader) = (window.rows, TableReader::new(kv, window));
+    let (mut remaining, mut reader) = (window.rows, TableReader::new(kv, window));
     while let Some(buckets) = reader
         .read(|view, window| view.bucket_page_of(&ids, window))
         .await?
@@ -206,21 +206,21 @@ async fn add_buckets(
             let Some(&at) = positions.get(&bucket.tenant) else {
                 continue;
             };
-            while room == 0
+            while remaining == 0
                 && page.items.len() > at.max(1)
                 && let Some(last) = page.items.pop()
             {
-                room += last.buckets.len();
+                remaining += last.buckets.len();
                 page.next = Some(last.name.into());
             }
             let Some(tenant) = page.items.get_mut(at) else {
                 continue;
             };
-            if room == 0 {
+            if remaining == 0 {
                 page.next = Some(format!("{}\0{}", tenant.name, bucket.name).into());
                 return Ok(());
             }
-            room -= 1;
+            remaining -= 1;
             tenant.buckets.push(BucketUsage {
                 id: bucket.id,
                 name: bucket.name,

@@ -59,6 +59,7 @@ impl PageMemory {
 
 /// Returns the same bytes, which stay reserved until they are dropped, however slowly the client reads.
 pub fn until_sent(bytes: Bytes, mut memory: Reservation) -> Bytes {
+    memory.grow_to(bytes.len() as u64);
     memory.shrink_to(bytes.len() as u64);
     with_reservation(bytes, memory)
 }

@@ -63,7 +63,7 @@ pub async fn export_bytes(ctx: &OpContext, caller: &Caller) -> Result<usize, Cha
             bytes += found.iter().sum::<usize>();
             if bytes > paging::max_whole_bytes() {
                 return Err(ChangeError::Invalid(paging::too_large(
-                    "list each kind of item, as with minikv user ls",
+                    "use minikv backup to save the store",
                 )));
             }
         }

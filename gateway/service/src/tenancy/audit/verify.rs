@@ -97,7 +97,10 @@ async fn resume(
             .await?
     {
         // If it has become unreadable, the next object reports the gap.
-        opened = batch::open(&read(store, &version).await?).ok();
+        opened = match read(store, &version).await {
+            Err(KvError::Damaged(_)) => None,
+            object => batch::open(&object?).ok(),
+        };
     }
     let mut chain = Chain::after(begin(store, bucket, node).await?);
     if let Some((_, link)) = opened.filter(|(head, _)| head.sequence > chain.begin) {
