@@ -15,15 +15,15 @@ def start(lab: Lab, name: str, variables: dict[str, str]) -> Store:
     return store
 
 
+def issue(lab: Lab, login: dict[str, str], name: str, options: str = "") -> dict[str, str]:
+    lab.vault.shell(f"vault write -f -field secret_id {ROLE}/secret-id {options} > {name}.id")
+    return login | {"MINIKV_VAULT_SECRET_ID": "", "MINIKV_VAULT_SECRET_ID_FILE": f"{name}.id"}
+
+
 def unusable_secret_id_is_reported_and_a_limited_one_is_not_spent(lab: Lab) -> None:
     vault, login = lab.vault, lab.vault.with_approle("token_period=1h")
-
-    def issue(name: str, options: str = "") -> dict[str, str]:
-        vault.shell(f"vault write -f -field secret_id {ROLE}/secret-id {options} > {name}.id")
-        return login | {"MINIKV_VAULT_SECRET_ID": "", "MINIKV_VAULT_SECRET_ID_FILE": f"{name}.id"}
-
     limits = {"healthy": "", "twice": "num_uses=2", "once": "num_uses=1", "destroyed": "", "expired": "ttl=40s"}
-    healthy, twice, once, destroyed, expired = (start(lab, name, issue(name, options)) for name, options in limits.items())
+    healthy, twice, once, destroyed, expired = (start(lab, name, issue(lab, login, name, options)) for name, options in limits.items())
     assert destroyed.warnings() == "[]"
     vault.shell(f"vault write {ROLE}/secret-id/destroy secret_id=@destroyed.id")
     for store in once, destroyed, expired:
@@ -42,9 +42,24 @@ def unusable_secret_id_is_reported_and_a_limited_one_is_not_spent(lab: Lab) -> N
     time.sleep(35)
     twice.warns(f"{ROLE}/secret-id/lookup")
     twice.restart(twice.environment).reads("object")
-    issue("destroyed")
-    destroyed.warns("cannot check")
+    issue(lab, login, "destroyed")
+    destroyed.recovers()
     destroyed.reads("object")
+
+
+def policy_without_the_lookup_warns_only_when_a_login_fails(lab: Lab) -> None:
+    vault, login = lab.vault, lab.vault.with_approle("token_period=1h")
+    vault.shell("vault policy delete lookup")
+    limits = {"healthy": "", "once": "num_uses=1", "destroyed": ""}
+    healthy, once, destroyed = (start(lab, name, issue(lab, login, name, options)) for name, options in limits.items())
+    vault.shell(f"vault write {ROLE}/secret-id/destroy secret_id=@destroyed.id")
+    for store in once, destroyed:
+        until(f"{store.name} warns", store.has_warnings, 90, 2)
+        store.warns("would be unavailable after a restart: the AppRole secret ID")
+    issue(lab, login, "once", "num_uses=1")
+    until("the new ID is not tried", lambda: "cannot check" in once.warnings(), 90, 2)
+    once.restart(once.environment).reads("object")
+    assert healthy.warnings() == "[]"
 
 
 def replaced_files_are_checked(lab: Lab) -> None:

@@ -4,7 +4,8 @@
 //! A check reads the files again, opens a new connection, logs in, decrypts a key and revokes its token.
 //!
 //! Always true:
-//! * a check logs in with AppRole only if Vault has reported that this very secret ID has unlimited uses;
+//! * a check never logs in with an AppRole secret ID that Vault reports as limited. If the policy
+//!   forbids that lookup, it only repeats a login, and so cannot spend a new single-use ID;
 //! * credentials that fail never replace a working token.
 
 use std::time::Duration;
@@ -27,7 +28,10 @@ const MAX_LOGIN_PAUSE: Duration = Duration::from_secs(24 * 3600);
 #[derive(Default)]
 pub(super) struct Checks {
     token: Option<SecretString>,
-    unlimited_secret_id: Option<SecretString>,
+    /// The secret ID of the last login, unless it is known to be limited.
+    pub used_secret_id: Option<SecretString>,
+    /// The secret ID with which the last check was allowed to log in.
+    reusable_secret_id: Option<SecretString>,
     next_login: Option<Instant>,
 }
 
@@ -161,19 +165,19 @@ impl Vault {
                 result => return result.map(|_| session.clone()),
             },
         };
-        let unlimited = self.checks.lock().unlimited_secret_id.clone();
-        if !unlimited.is_some_and(|known| is_same(&known, secret_id)) {
+        let reusable = self.checks.lock().reusable_secret_id.clone();
+        if !reusable.is_some_and(|known| is_same(&known, secret_id)) {
             return Err(VaultError::Unverified(format!(
                 "{why}. The transit key is not checked either"
             )));
         }
         let new = self.log_in(auth).await?;
         // A token that is useless for the check must not cause one login after another.
-        self.checks.lock().unlimited_secret_id = None;
+        self.checks.lock().reusable_secret_id = None;
         Ok(session.insert(new).clone())
     }
 
-    /// How many more logins the secret ID allows. `None` if there is no limit.
+    /// How many more logins the secret ID allows. `None` if no limit is known.
     async fn uses_left(
         &self,
         mount: &str,
@@ -188,6 +192,14 @@ impl Vault {
         let body = json!({ "secret_id": secret_id.expose_secret() });
         let response = match self.send(&path, Some(&body), Some(&session.token)).await {
             Err(error) if error.has_status(StatusCode::FORBIDDEN) => {
+                let mut checks = self.checks.lock();
+                checks.reusable_secret_id = checks
+                    .used_secret_id
+                    .clone()
+                    .filter(|used| is_same(used, secret_id));
+                if checks.reusable_secret_id.is_some() {
+                    return Ok(None);
+                }
                 return Err(VaultError::Unverified(format!(
                     "allow `update` on {path} in the role's policy"
                 )));
@@ -196,7 +208,9 @@ impl Vault {
             result => result?,
         };
         let uses = uses_in(&response["data"], clock::cluster_ms())?;
-        self.checks.lock().unlimited_secret_id = uses.is_none().then(|| secret_id.clone());
+        let mut checks = self.checks.lock();
+        checks.reusable_secret_id = uses.is_none().then(|| secret_id.clone());
+        checks.used_secret_id.take_if(|_| uses.is_some());
         Ok(uses)
     }
 

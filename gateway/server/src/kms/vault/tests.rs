@@ -62,14 +62,14 @@ async fn check(vault: &Vault) -> String {
 }
 
 #[tokio::test]
-async fn check_logs_in_only_with_an_unlimited_secret_id_and_revokes_its_token() {
+async fn check_logs_in_unless_the_secret_id_is_limited_and_revokes_its_token() {
     let expired = r#"{"data":{"secret_id_num_uses":0,"expiration_time":"2020-01-01T00:00:00.123456789+01:00"}}"#;
     for (status, entry, expected, trials) in [
         (200, r#"{"data":{"secret_id_num_uses":0}}"#, "ok", 1),
         (200, r#"{"data":{"secret_id_num_uses":1}}"#, "ok", 0),
         (200, expired, "the AppRole secret ID has expired", 0),
         (204, "", "the AppRole secret ID has expired", 0),
-        (403, "", "cannot check", 0),
+        (403, "", "ok", 1),
     ] {
         let (vault, requests) = scripted(APPROLE, ("r/secret-id/lookup", status, entry)).await;
         vault.call("start", None).await.unwrap();
