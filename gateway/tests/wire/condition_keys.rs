@@ -244,7 +244,7 @@ async fn request<'a>(
         || case.key.starts_with("s3:RequestObject");
     let upload = async || {
         let mut create = world.post("/bucket/new?uploads");
-        if case.key != "s3:if-match" {
+        if !case.key.starts_with("s3:if-") {
             create = with_headers(create, case);
         }
         let created = create.send().await;

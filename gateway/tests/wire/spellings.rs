@@ -39,7 +39,9 @@ async fn empty_or_binary_etag_matches_no_object() {
         }
         let copy = world.put("/bucket/copy").with(SOURCE, "bucket/k");
         let copy = copy.with("x-amz-copy-source-if-match", etag);
-        assert_eq!(copy.send().await.status, 412);
+        // The client cannot sign a binary value, and an `x-amz-*` header must be signed.
+        let status = if etag.is_ascii() { 412 } else { 403 };
+        assert_eq!(copy.send().await.status, status);
         let get = world.get("/bucket/k").with("if-none-match", etag);
         assert_eq!(get.send().await.text(), "x");
     }

@@ -99,6 +99,8 @@ impl Notifications {
                 let counter = counter.get_or_create(&target);
                 counter.inner().store(value, Ordering::Relaxed);
             }
+            // Without a first sample of zero, `increase` would miss the first dropped event.
+            self.dropped.get_or_create(&target).inc_by(0);
             let lag = totals.lag_ms as f64 / 1_000.0;
             self.lag.get_or_create(&target).set(lag);
         }
