@@ -8,7 +8,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::FromRequestParts;
@@ -18,6 +18,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use minikv_base::env::{clock, task};
 use minikv_cluster::kv::{DirectoryPage, ListWindow};
 use minikv_model::auth::principal::Principal;
 use minikv_service::tenancy::page_memory::until_sent;
@@ -187,7 +188,7 @@ impl PagedList {
 
     /// Waits out overload and elections, because it is too late to tell the client to retry.
     async fn later_part(&mut self, from: Bytes) -> Result<(Bytes, Option<Bytes>), Response> {
-        let started = Instant::now();
+        let started = clock::now();
         loop {
             match self.part(ListWindow::FIRST.at(from.clone()), false).await {
                 Err(response)
@@ -195,7 +196,7 @@ impl PagedList {
                         && started.elapsed() < RETRY_FOR => {}
                 result => return result,
             }
-            tokio::time::sleep(RETRY_DELAY).await;
+            clock::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -210,7 +211,7 @@ impl PagedList {
         }
         let rest = stream::try_unfold((self, next), |(mut list, next)| async move {
             let Some(from) = next else { return Ok(None) };
-            tokio::task::yield_now().await;
+            task::yield_now().await;
             match list.later_part(from).await {
                 Ok((text, next)) => Ok(Some((text, (list, next)))),
                 Err(response) => {
