@@ -10,6 +10,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use tokio::sync::mpsc::Sender;
+
 use super::listing::{BucketListing, Key, PageMarker, Version, VersionPage};
 use super::transfer::is_from_source;
 use crate::exit::{Exit, Failure};
@@ -93,11 +95,28 @@ pub struct KeyIterator<'a> {
 
 impl KeyIterator<'_> {
     pub async fn next(&mut self) -> Result<Option<Key>, Failure> {
+        self.fill().await?;
+        Ok(self.complete.pop_front())
+    }
+
+    /// Sends the keys page by page, so that the source lists while the receiver works. Ends after an
+    /// error, or when the receiver is dropped.
+    pub async fn read_ahead(&mut self, pages: Sender<Result<VecDeque<Key>, Failure>>) {
+        while let Ok(slot) = pages.reserve().await {
+            match self.fill().await {
+                Ok(()) if self.complete.is_empty() => return,
+                Ok(()) => slot.send(Ok(std::mem::take(&mut self.complete))),
+                Err(failure) => return slot.send(Err(failure)),
+            }
+        }
+    }
+
+    async fn fill(&mut self) -> Result<(), Failure> {
         while self.complete.is_empty() && (!self.began || self.next.is_some()) {
             self.advance().await?;
             self.began = true;
         }
-        Ok(self.complete.pop_front())
+        Ok(())
     }
 
     async fn advance(&mut self) -> Result<(), Failure> {

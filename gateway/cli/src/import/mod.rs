@@ -38,6 +38,7 @@ mod settings;
 mod source;
 mod transfer;
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -45,17 +46,18 @@ use attributes::{Attribute, SourceAttributes};
 use bucket::Prepared;
 use clap::Args;
 use details::ListingEvidence;
+use futures::future::{FutureExt, try_join};
 use futures::stream::{self, TryStreamExt};
 use http::Method;
 use iam::IamImport;
 use keys::OneBucket;
-use listing::{BucketListing, VersionLookup};
+use listing::{BucketListing, Key, VersionLookup};
 use minikv_model::config::Environment;
 use minio::MinioAccount;
 use report::{NotCopied, Report};
 use settings::Buckets;
 use source::{Servers, SourceArgs};
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::{OnceCell, Semaphore, mpsc};
 use transfer::{Transfer, at_source, expect, is_transient};
 
 use super::client::{CliClient, ClientCall};
@@ -325,13 +327,13 @@ impl Import<'_> {
             report,
             args: self.args,
         };
-        let theirs = source.keys();
+        let (sender, mut pages) = mpsc::channel::<Result<VecDeque<Key>, Failure>>(1);
+        let theirs = stream::poll_fn(move |context| pages.poll_recv(context))
+            .map_ok(|page| stream::iter(page.into_iter().map(Ok)))
+            .try_flatten();
         let ours = prepared.exists.then(|| VersionLookup::new(here));
         let both = stream::try_unfold((theirs, ours), |(mut theirs, mut ours)| async move {
-            let Some(key) = theirs.next().await.map_err(at_source)? else {
-                if let Some(last) = &theirs.cut_after {
-                    report.failure("", minio::cut_listing(last));
-                }
+            let Some(key) = theirs.try_next().await.map_err(at_source)? else {
                 return Ok(None);
             };
             let here = match &mut ours {
@@ -340,9 +342,15 @@ impl Import<'_> {
             };
             Ok::<_, Failure>(Some(((key, here), (theirs, ours))))
         });
-        both.map_ok(|(key, here)| keys.copy(key, here))
+        let copied = both
+            .map_ok(|(key, here)| keys.copy(key, here))
             .try_buffer_unordered(self.args.parallel.into())
-            .try_collect()
-            .await
+            .try_collect::<()>();
+        let mut listed = source.keys();
+        try_join(listed.read_ahead(sender).map(Ok), copied).await?;
+        if let Some(last) = &listed.cut_after {
+            report.failure("", minio::cut_listing(last));
+        }
+        Ok(())
     }
 }
