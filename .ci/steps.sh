@@ -31,6 +31,11 @@ operator_test() { with_clients python -m accidents.operator "$release/minikv" "$
 step test-build background 15
 step_test_build() { cargo test --workspace --locked --quiet --no-run; }
 
+step simulator background 8 release
+step_simulator() {
+  cargo build "${release_packages[@]}" --quiet --bins
+}
+
 step lint background 10 tools
 step_lint() {
   cargo fmt --all --check
@@ -48,11 +53,6 @@ step_lint() {
 
 step rust-api background 2
 step_rust_api() { tests/released/api/check.py; }
-
-step simulator background 8 release
-step_simulator() {
-  cargo build "${release_packages[@]}" --quiet --bins
-}
 
 step seeds background 7 simulator
 step_seeds() {
