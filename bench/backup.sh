@@ -3,8 +3,8 @@
 #   bench/run.sh backup [GIB]     GIB of 1 MiB objects (default: 2), plus 100,000 1 KiB objects per GiB
 # Needs four times GIB of space in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
-# shellcheck source=bench/shared/launcher.sh
-source "$(dirname "$0")/shared/launcher.sh"
+# shellcheck source=bench/shared/shell.sh
+source "$(dirname "$0")/shared/shell.sh"
 gib=${1:-2}
 export MINIKV_HTTP_ENDPOINT=http://$http
 put() {

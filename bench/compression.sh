@@ -3,8 +3,8 @@
 # Prints server CPU per GB for 1 MiB PUTs and GETs, and bytes stored, for log lines and for random data.
 #   bench/run.sh compression [SECONDS]     seconds per run (default: 4)
 set -euo pipefail
-# shellcheck source=bench/shared/launcher.sh
-source "$(dirname "$0")/shared/launcher.sh"
+# shellcheck source=bench/shared/shell.sh
+source "$(dirname "$0")/shared/shell.sh"
 seconds=${1:-4}
 start_server
 minikv() { "$bin" "$@" --endpoint "http://$s3" --http-endpoint "http://$http"; }

@@ -5,8 +5,8 @@
 # measured from exec to the first signed HEAD (median of three restarts, each after kill -9; includes ~10 ms to start curl).
 # RSS is sampled 10 s after the PUTs, and after the reads. Data is stored in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
-# shellcheck source=bench/shared/launcher.sh
-source "$(dirname "$0")/shared/launcher.sh"
+# shellcheck source=bench/shared/shell.sh
+source "$(dirname "$0")/shared/shell.sh"
 objects=${1:-100000}
 [ $# -gt 0 ] && shift
 engines=("$@")

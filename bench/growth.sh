@@ -8,8 +8,8 @@
 # Data is stored in MINIKV_BENCH_DIR or a temporary directory. On a shared machine, GROWTH_LOCKS can list files to lock
 # during measurements; the long fills run without the locks.
 set -euo pipefail
-# shellcheck source=bench/shared/launcher.sh
-source "$(dirname "$0")/shared/launcher.sh"
+# shellcheck source=bench/shared/shell.sh
+source "$(dirname "$0")/shared/shell.sh"
 levels=()
 for arg in "$@"; do
   case $arg in --full) full=1 ;; --batch) batch=1 ;; --profile) profile=1 ;; *) levels+=("$arg") ;; esac

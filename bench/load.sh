@@ -7,8 +7,8 @@
 #   metadata   HEAD and PUT 1 KiB at a steady rate, alone and alongside two uploads at full speed
 # Data is stored in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
-# shellcheck source=bench/shared/launcher.sh
-source "$(dirname "$0")/shared/launcher.sh"
+# shellcheck source=bench/shared/shell.sh
+source "$(dirname "$0")/shared/shell.sh"
 parts=("$@")
 [ ${#parts[@]} -gt 0 ] || parts=(uploads idle overload metadata)
 ulimit -n "$(ulimit -Hn)"

@@ -4,8 +4,8 @@
 #   bench/run.sh profile [OPERATION...]     default: put get large list; also: head delete download; requires perf
 # MINIKV_BINARY selects another server binary, for comparisons. Data is stored in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
-# shellcheck source=bench/shared/launcher.sh
-source "$(dirname "$0")/shared/launcher.sh"
+# shellcheck source=bench/shared/shell.sh
+source "$(dirname "$0")/shared/shell.sh"
 operations=("$@")
 [ ${#operations[@]} -gt 0 ] || operations=(put get large list)
 command -v perf >/dev/null || { echo "perf is not installed (linux-perf)" >&2; exit 2; }

@@ -3,8 +3,8 @@
 #   bench/run.sh recovery [GIB] [--interrupt]     GIB of 1 MiB objects (default: 2); --interrupt: kill -9 the new node halfway through
 # Needs four times GIB of space in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
-# shellcheck source=bench/shared/launcher.sh
-source "$(dirname "$0")/shared/launcher.sh"
+# shellcheck source=bench/shared/shell.sh
+source "$(dirname "$0")/shared/shell.sh"
 gib=2 interrupt=
 for argument in "$@"; do
   case $argument in --interrupt) interrupt=yes ;; *) gib=$argument ;; esac

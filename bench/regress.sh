@@ -10,11 +10,11 @@
 # So that the counts do not depend on the host, the server has one core, one connection and its data in memory, and valgrind presents its own CPU.
 # If they still differ from the recorded ones by more than the limit, or the toolchain differs, --recorded builds the commit that recorded
 # them and compares with that, unless its sources are the same.
-# Requires valgrind and curl. Instruction counts are not timings: callgrind lacks AVX-512 and SHA-NI, and counts each iteration of `rep movsb`.
+# Requires valgrind, curl and Python. Instruction counts are not timings: callgrind lacks AVX-512 and SHA-NI, and counts each iteration of `rep movsb`.
 set -euo pipefail
 MINIKV_BENCH_DIR=/dev/shm
-# shellcheck source=bench/shared/launcher.sh
-source "$(dirname "$0")/shared/launcher.sh"
+# shellcheck source=bench/shared/shell.sh
+source "$(dirname "$0")/shared/shell.sh"
 limit=${REGRESS_LIMIT:-3}
 command -v valgrind >/dev/null || { echo "valgrind is not installed: apt-get install valgrind" >&2; exit 2; }
 [ $# -ge 1 ] || { sed -n '3,7s/^# *//p' bench/regress.sh >&2; exit 2; }

@@ -4,8 +4,8 @@
 # Starts its own servers on new data directories (in MINIKV_BENCH_DIR or a temporary directory) and removes them afterwards.
 # Each large object size gets its own store: at 10 seconds per run, the largest uses about 25 GB of disk.
 set -euo pipefail
-# shellcheck source=bench/shared/launcher.sh
-source "$(dirname "$0")/shared/launcher.sh"
+# shellcheck source=bench/shared/shell.sh
+source "$(dirname "$0")/shared/shell.sh"
 seconds=${1:-10}
 null=$target/release/null-s3
 require "$null"

@@ -4,8 +4,8 @@
 # The HEAD requests the last object written before the kill. Each size gets five restarts, with a kill -9 between them.
 # Each result includes ~10 ms to start curl. Data is stored in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
-# shellcheck source=bench/shared/launcher.sh
-source "$(dirname "$0")/shared/launcher.sh"
+# shellcheck source=bench/shared/shell.sh
+source "$(dirname "$0")/shared/shell.sh"
 objects=${1:-100000}
 [ $# -gt 0 ] && shift
 sizes=("$@")

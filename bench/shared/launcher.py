@@ -1,4 +1,4 @@
-"""Starts servers for the Python benchmarks, and reads their cost.
+"""Starts servers for the benchmarks, and reads their cost.
 
 Always true: a server stops when its `with` block ends.
 

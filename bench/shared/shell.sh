@@ -1,7 +1,9 @@
 # shellcheck shell=bash
-# Starts servers for the shell benchmarks, and reads their cost. `server` is the ID of the process that was started last.
+# Functions for the shell benchmarks. `server` is the process ID of the server that was started last.
 #
 # Always true: when the script exits, its background jobs are stopped and its directory, `dir`, is removed.
+#
+# Elsewhere: starting servers (launcher.py, through shell.py).
 
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -29,45 +31,26 @@ require() {
   done
 }
 
-wait_until() { # COMMAND...
-  local deadline=$((SECONDS + 180))
-  until "$@"; do
-    if ! kill -0 "$server" 2>/dev/null || [ $SECONDS -gt $deadline ]; then
-      { echo "the server failed to start:"; tail "$dir/log"; } >&2
-      exit 1
-    fi
-    sleep 0.05
-  done
-}
-
-spawn_server() { # FLAG...: does not wait
+launch() { # KIND FLAG...
   require "$bin" "$load"
-  "${wrapper[@]}" "$bin" server --data-dir "$dir/store" --s3-addr "$s3" --http-addr "$http" --rpc-addr "$rpc" "$@" >>"$dir/log" 2>&1 &
-  server=$!
+  [ -p "$dir/launched" ] || mkfifo "$dir/launched"
+  PYTHONPATH=bench:compat-tests python3 -B -m shared.shell "$1" "$bin" "$dir" "$port" "${wrapper[@]}" -- "${@:2}" 3>"$dir/launched" >&2 &
+  launcher=$!
+  read -r server launched_ns <"$dir/launched" || exit
 }
+spawn_server() { launch starting-node "$@"; } # FLAG...: does not wait
 # shellcheck disable=SC2120
-start_server() { # FLAG...: with an empty store
-  rm -rf "$dir/store"
-  spawn_server "$@"
-  wait_until curl -sf -o /dev/null "http://$http/readyz"
-}
-start_cluster() { # Three nodes, whose ports are ten apart.
-  require "$bin" "$load"
-  "$bin" dev-cluster 3 --dir "$dir/cluster" --base-port "$port" >"$dir/ready" 2>>"$dir/log" &
-  server=$!
-  wait_until test -s "$dir/ready"
-}
-stop_server() { kill "$server"; wait "$server" || true; }
-kill_server() { kill -9 "$server"; wait "$server" 2>/dev/null || true; }
+start_server() { rm -rf "$dir/store"; launch node "$@"; } # FLAG...: with an empty store
+start_cluster() { launch cluster; } # Three nodes, whose ports are ten apart.
+stop_server() { kill "$server"; wait "$launcher"; }
+kill_server() { kill -9 "$server"; wait "$launcher"; }
 
 # Kills and starts the server. Appends to `restarts` the ms until it responds to a HEAD, and its CPU time in parentheses.
 time_restart() { # KEY FLAG...
-  local before
   kill_server
-  before=$(date +%s%N)
   spawn_server "${@:2}"
   until signed -I "http://$s3/bench/$1"; do kill -0 "$server" || exit; done
-  restarts+=("$((($(date +%s%N) - before) / 1000000)) ($(($(ticks) * 10)))")
+  restarts+=("$((($(date +%s%N) - launched_ns) / 1000000)) ($(($(ticks) * 10)))")
 }
 
 s3load() { "$load" --endpoint "${endpoints:-http://$s3}" --access "$MINIKV_ROOT_ACCESS_KEY" --secret "$MINIKV_ROOT_SECRET_KEY" "$@"; }
