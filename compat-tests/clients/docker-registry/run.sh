@@ -3,4 +3,6 @@
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v registry >/dev/null && command -v python >/dev/null || exit 77
+# Version 2 of the registry cannot start with this variable. SSL_CERT_FILE names the same CA.
+unset AWS_CA_BUNDLE
 python "$(dirname "$0")/promises.py"
