@@ -155,6 +155,10 @@ def admin_lists_are_complete_with_and_without_pages(lab: Lab, gateway: bool = Fa
         usage = {one["name"]: [bucket["name"] for bucket in one["buckets"]] for one in admin_list(front, "usage", user)}
         assert usage["quiet"] == [*names, "quiet"] and len(usage) == (len(names) + 3 if user == ROOT else 1)
     assert admin_list(front, "sessions") == admin_list(front, "replication") == []
+    exported = front.command("apply", "--export")
+    for kind in "tenants", "policies", "groups", "users", "keys", "buckets":
+        found = [one.get("access-key") or one["name"] for one in exported[kind]]
+        assert [name for name in found if name.startswith("item-")] == names, kind
     buckets = len(admin_list(front, "buckets"))
     for command in "tenant", "user", "group", "policy", "access-key":
         assert sum("item-" in line for line in front.insist(command, "ls", seconds=0).splitlines()) == len(names), command
@@ -177,21 +181,42 @@ def large_admin_lists_fit_in_a_cgroup(lab: Lab) -> None:
     node, names = small_server(lab, "--audit=false"), [f"user-{number:05}" for number in range(30_000)]
     groups = [f"group-{number}" for number in range(4)]
     declare(node, "groups", [{"name": name} for name in groups])
-    users: list[dict[str, Any]] = [{"name": name, "groups": groups} for name in names]
-    # These have no pages, and are close to their limit.
-    declare(node, "users", users[:12_000])
-    for url in "/admin/v1/state", f"{MINIO}/list-users":
-        node.require("GET", url, b"", NO_BODY)
-        assert_unread_responses_fit(node, 20, url)
-    declare(node, "users", users[12_000:])
+    declare(node, "users", [{"name": name, "groups": groups} for name in names])
     for topic, count in ("users", len(names)), ("groups", len(groups)), ("access-keys", len(names)):
         if topic == "access-keys":
-            declare(node, "keys", [{"access-key": name, "secret": QUIET[1], "user": name, "policy": policy(15)} for name in names])
+            declare(node, "keys", [{"access-key": f"key-{name}", "secret": QUIET[1], "user": name, "policy": policy(15)} for name in names])
         assert len(admin_list(node, topic)) == count
         assert_unread_responses_fit(node, 20, f"/admin/v1/{topic}")
-    for url in "/admin/v1/state", f"{MINIO}/list-users":
-        response = node.retry("GET", url, b"", NO_BODY)
-        assert response.status == 400 and b"too large for one response" in response.body, f"{url}: {response}"
+    # These have no pages. MinIO's are encrypted.
+    for url in "/admin/v1/state", f"{MINIO}/list-users", f"{MINIO}/list-access-keys-bulk?all=true":
+        response = node.request("GET", url, b"", NO_BODY, 300)
+        assert response.ok and len(response.body) > 50 * len(names), f"{url}: {response}"
+        assert_unread_responses_fit(node, 20, url)
+
+
+@case(quick=False)
+def list_without_pages_names_the_paged_call_beyond_its_limit(lab: Lab) -> None:
+    node = small_server(lab, "--audit=false")
+    for numbers, status in (range(400), 200), (range(400, 500), 400):
+        for number in numbers:
+            declare(node, "policies", [{"name": f"policy-{number}", "document": policy(150)}])
+        response = node.request("GET", f"{MINIO}/list-canned-policies", b"", NO_BODY, 300)
+        assert response.status == status, response
+    assert b"use the minikv command" in response.body
+    assert len(node.command("apply", "--export")["policies"]) == 500
+
+
+@case(quick=False)
+def page_of_users_costs_the_same_when_the_keys_outgrow_their_index(lab: Lab) -> None:
+    node = small_server(lab, "--audit=false")
+
+    def measure(numbers: range) -> float:
+        declare(node, "users", [{"name": f"user-{number}"} for number in numbers[::10]])
+        declare(node, "keys", [{"access-key": f"{number:0128}", "secret": QUIET[1], "user": f"user-{number // 10 * 10}"} for number in numbers])
+        assert {user["access_keys"] for user in admin_list(node, "users")} == {10}
+        return cost_ms(node, lambda: node.require("GET", "/admin/v1/users", b"", {"x-minikv-page": "first"}), 10)
+
+    stays_level("keys", "ms", (15_000, 60_000), measure, ratio=1.7)
 
 
 @case(quick=False, newest={"query": "last=20"})

@@ -89,7 +89,8 @@ pub mod console {
 }
 
 pub mod declared {
-    pub use minikv_admin::http::declared::{MAX_BYTES, PATH, export};
+    pub use minikv_admin::http::declared::{MAX_BYTES, PATH};
+    pub use minikv_admin::http::release_0_4::export;
 
     pub use crate::release_0_3::{AppliedChanges, apply};
 }

@@ -100,7 +100,7 @@ impl UsageSampler {
 
     async fn sample(&self) -> Result<(), OpError> {
         let root = Caller::alone(Principal::root(""));
-        let tenants = ops::usage(&self.operations, &root).await?;
+        let usage = ops::usage_sample(&self.operations, &root).await?;
         // A sample from the future would displace the whole history.
         let Some(now_ms) = self.operations.outbound().kv().clock().trusted_ms() else {
             return Ok(());
@@ -108,7 +108,12 @@ impl UsageSampler {
         let now = now_ms / 1_000;
         let answered = self.metrics.answered();
         let (before, since) = std::mem::replace(&mut *self.counted.lock(), (answered, now));
-        let sample = Sample::of(now, (answered - before, since), &tenants);
+        let sample = Sample {
+            at: now,
+            requests: answered - before,
+            since: since.min(now),
+            ..usage
+        };
         if self.history.lock().add(sample) {
             self.is_new.store(true, Ordering::Relaxed);
         }

@@ -19,6 +19,7 @@ use minikv_storage::engine::{EngineError, RowIter, View};
 use prost::Message;
 
 use super::BUCKET_PAGE;
+use super::pages::ListWindow;
 use crate::shard::router::Router;
 use crate::store::index_catalog::{
     BUCKETS_BY_TENANT, DirectoryIndex, IndexTerm, PREFIX_BYTES, decode_bucket,
@@ -187,7 +188,12 @@ impl Router {
                 from: start.max(after(selection.after)),
             };
             let (mut selected, mut size) = (Vec::new(), selection.max.min(BUCKET_PAGE));
+            let mut scanned = 0;
             while selected.len() < selection.max && range.from < range.to {
+                if scanned >= ListWindow::MAX_SCANNED_ROWS && selection.max < usize::MAX {
+                    return Err(ListWindow::scan_too_long());
+                }
+                scanned += size;
                 let look = |view: &dyn View| buckets(view, index, term, &range, size);
                 let page = self.directory()?.query_indexed(look).await?;
                 range.from = page

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use minikv_base::ids::TenantId;
-use minikv_base::types::{Bucket, Tenant};
+use minikv_base::types::{Bucket, KvError, Refusal, Tenant};
 use minikv_proto::row;
 use minikv_state::identity::TABLE;
 use minikv_state::keys::{self, KeyRange};
@@ -39,6 +39,15 @@ impl ListWindow {
         rows: usize::MAX,
         bytes: usize::MAX,
     };
+
+    /// How many rows a page may scan for its counts, or for rows that pass its filter.
+    pub const MAX_SCANNED_ROWS: usize = 10_000_000;
+
+    /// The error of a page that would scan more.
+    pub fn scan_too_long() -> KvError {
+        let why = "a page of this list would scan too many rows; select a tenant, user or prefix, or add memory for the indexes (limits.memory-mib)";
+        Refusal::Unsupported(why.to_owned()).into()
+    }
 
     /// A window of the same size.
     pub fn at(&self, from: impl Into<Bytes>) -> ListWindow {
@@ -88,6 +97,17 @@ impl<T> DirectoryPage<T> {
             next: self.next,
         }
     }
+
+    /// Converts all items at once.
+    pub fn and_then<U>(
+        self,
+        convert: impl FnOnce(Vec<T>) -> Result<Vec<U>, EngineError>,
+    ) -> PageOf<U> {
+        Ok(DirectoryPage {
+            items: convert(self.items)?,
+            next: self.next,
+        })
+    }
 }
 
 type PageOf<T> = Result<DirectoryPage<T>, EngineError>;
@@ -122,6 +142,23 @@ impl IdentityView<'_> {
             None => self.view.scan(&range.from, &range.to),
         };
         Ok(without_prefix(rows, table.len()))
+    }
+
+    /// Whether a lookup in this index avoids scanning its table.
+    pub fn has_index(&self, index: DirectoryIndex) -> Result<bool, EngineError> {
+        Ok(self.view.get(&index.marker())?.is_some())
+    }
+
+    /// The rows of one kind, of all tenants.
+    pub fn kind_page(&self, kind: u8, window: &ListWindow) -> PageOf<(Bytes, Bytes)> {
+        self.identity_page(
+            &[IdentityRange {
+                kind,
+                tenant: None,
+                lookup: None,
+            }],
+            window,
+        )
     }
 
     /// The rows of all these ranges, sorted by their keys without the kind.

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use minikv_cluster::kv::ListWindow;
 use minikv_model::auth::principal::Principal;
 use minikv_service::tenancy::audit::pages::{self, READER_BYTES, SearchError};
 use minikv_service::tenancy::audit::search::{MAX_LAST, Search};
+use minikv_service::tenancy::audit::verify::UNPAGED;
 use minikv_service::tenancy::page_memory::until_sent;
 
 use super::identity::AdminContext;
@@ -62,7 +62,11 @@ pub(super) async fn verify(
 ) -> Result<Response, Response> {
     let audit = state.audit.as_ref().ok_or_else(turned_off)?;
     let _memory = reserve(&state, &Principal::root(""), READER_BYTES).await?;
-    let window = asked.0.clone().unwrap_or(ListWindow::ALL);
+    let window = asked.0.clone().unwrap_or(UNPAGED);
     let (found, next) = audit.verify_page(window).await.map_err(unavailable)?;
+    if asked.0.is_none() && next.is_some() {
+        let why = "the audit trail is too long to verify in one response; request pages with the header `x-minikv-page: first`, or upgrade the client";
+        return Err(refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why));
+    }
     Ok(asked.respond(next.as_deref(), answer(&found)))
 }

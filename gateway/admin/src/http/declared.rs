@@ -1,13 +1,17 @@
 //! `/admin/v1/state`: exports and applies a declared state.
 
+use std::sync::Arc;
+
+use axum::response::{IntoResponse, Response};
 use minikv_model::auth::caller::Caller;
 use minikv_service::declared::DeclaredState;
-use minikv_service::ops::apply::{AppliedChange, ApplyOptions, apply_state, export_state};
+use minikv_service::ops::apply::{AppliedChange, ApplyOptions, StateExport, apply_state};
 use minikv_service::tenancy::identity::change::ChangeError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::identity::{AdminContext, Answer};
+use super::paging::{JsonPage, PagedList, ReadPage, RequestedPage};
 use super::wire::{Json, Query};
 
 pub const PATH: &str = "/admin/v1/state";
@@ -19,14 +23,24 @@ pub struct AppliedChanges {
     pub changes: Vec<AppliedChange>,
 }
 
-fn caller(by: &AdminContext) -> Caller {
+pub(super) fn caller(by: &AdminContext) -> Caller {
     Caller::alone((*by.who.who).clone())
 }
 
-pub async fn export(by: AdminContext) -> Answer<DeclaredState> {
-    Ok(Json(
-        export_state(&by.state.operations, &caller(&by)).await?,
-    ))
+pub(super) async fn export(by: AdminContext) -> Result<Response, ChangeError> {
+    let export = Arc::new(StateExport::begin(&by.state.operations, &caller(&by)).await?);
+    let read: ReadPage = Box::new(move |window| {
+        let export = export.clone();
+        Box::pin(async move {
+            let (state, next) = export
+                .page(window)
+                .await
+                .map_err(ChangeError::into_response)?;
+            Ok(JsonPage::new(&state, next).sections())
+        })
+    });
+    let list = PagedList::new(by.state.clone(), by.who.who.clone(), "state", read);
+    Ok(list.send(RequestedPage(None)).await)
 }
 
 pub async fn apply(

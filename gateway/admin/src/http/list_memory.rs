@@ -10,15 +10,13 @@ use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
-use minikv_model::auth::caller::Caller;
+use axum::response::Response;
 use minikv_model::auth::principal::Principal;
-use minikv_service::ops::apply::export_bytes;
 use minikv_service::tenancy::memory_pool::Reservation;
 use minikv_service::tenancy::page_memory::until_sent;
 
 use super::access::Administrator;
-use super::{HttpState, declared, refusal};
+use super::{HttpState, refusal};
 
 /// Lists of settings that tenants cannot create.
 const SETTINGS: [&str; 4] = [
@@ -27,8 +25,6 @@ const SETTINGS: [&str; 4] = [
     "/admin/v1/sites",
     "/admin/v1/targets",
 ];
-/// The memory that an export takes for each byte of its rows.
-const EXPORT_FACTOR: usize = 8;
 /// Enough for several thousand entries.
 pub(super) const LIST_BYTES: usize = 4 << 20;
 
@@ -53,9 +49,8 @@ pub(super) async fn limit(
     request: Request,
     next: Next,
 ) -> Result<Response, Response> {
-    let is_export = request.uri().path() == declared::PATH;
     let is_list = matches!(*request.method(), Method::GET | Method::HEAD)
-        && (is_export || SETTINGS.contains(&request.uri().path()));
+        && SETTINGS.contains(&request.uri().path());
     let Some(by) = request
         .extensions()
         .get::<Administrator>()
@@ -64,15 +59,7 @@ pub(super) async fn limit(
     else {
         return Ok(next.run(request).await);
     };
-    let mut memory = reserve(&state, &by.who, LIST_BYTES).await?;
-    if is_export {
-        let bytes = export_bytes(&state.operations, &Caller::alone((*by.who).clone())).await;
-        let needed = EXPORT_FACTOR * bytes.map_err(IntoResponse::into_response)?;
-        if needed > LIST_BYTES {
-            drop(memory);
-            memory = reserve(&state, &by.who, needed).await?;
-        }
-    }
+    let memory = reserve(&state, &by.who, LIST_BYTES).await?;
     let (parts, body) = next.run(request).await.into_parts();
     let body = to_bytes(body, usize::MAX).await.map_err(|error| {
         refusal(

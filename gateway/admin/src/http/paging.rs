@@ -6,6 +6,7 @@
 //!
 //! Elsewhere: the headers (`tenancy::paging`), the lists (`lists`).
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,7 @@ use minikv_model::auth::principal::Principal;
 use minikv_service::tenancy::page_memory::until_sent;
 use minikv_service::tenancy::paging::{self, NEXT_PAGE, PAGE};
 use serde::Serialize;
+use serde::de::IgnoredAny;
 
 use super::list_memory::{LIST_BYTES, reserve};
 use super::{HttpState, refusal};
@@ -74,8 +76,16 @@ pub(super) struct JsonPage {
     /// An array or an object.
     json: serde_json::Result<String>,
     next: Option<Bytes>,
-    /// Whether the entries belong to the array with which the previous entry ends.
-    is_nested: bool,
+    shape: PageShape,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum PageShape {
+    Entries,
+    /// The entries belong to the array with which the previous entry ends.
+    Nested,
+    /// Fields of the document itself. Each is an array with entries, and the first may continue the previous page.
+    Sections,
 }
 
 impl JsonPage {
@@ -83,13 +93,20 @@ impl JsonPage {
         JsonPage {
             json: serde_json::to_string(entries),
             next,
-            is_nested: false,
+            shape: PageShape::Entries,
+        }
+    }
+
+    pub fn sections(self) -> JsonPage {
+        JsonPage {
+            shape: PageShape::Sections,
+            ..self
         }
     }
 
     pub fn nested(self) -> JsonPage {
         JsonPage {
-            is_nested: true,
+            shape: PageShape::Nested,
             ..self
         }
     }
@@ -109,6 +126,8 @@ struct PageJoiner {
     has_entries: bool,
     /// The end of the last entry, which a nested page may yet extend.
     withheld: &'static str,
+    /// The sections that have begun.
+    sections: BTreeMap<String, IgnoredAny>,
 }
 
 impl PageJoiner {
@@ -136,9 +155,32 @@ impl PageJoiner {
         self.is_open = true;
         parts.concat()
     }
+
+    /// Like `add`, for `PageShape::Sections`.
+    fn add_sections(&mut self, json: &str, is_last: bool) -> serde_json::Result<String> {
+        let mut parts = vec![if self.is_open { "" } else { "{" }];
+        if let Some(fields) = json[1..].strip_suffix(ARRAY_END) {
+            parts.extend(match fields[1..].split_once("\":[") {
+                Some((name, entries)) if self.sections.contains_key(name) => [",", entries],
+                _ if self.sections.is_empty() => ["", fields],
+                _ => ["],", fields],
+            });
+            self.sections.append(&mut serde_json::from_str(json)?);
+        }
+        if is_last {
+            parts.push(if self.sections.is_empty() {
+                "}"
+            } else {
+                ARRAY_END
+            });
+        }
+        self.is_open = true;
+        Ok(parts.concat())
+    }
 }
 
-type ReadPage = Box<dyn Fn(ListWindow) -> BoxFuture<'static, Result<JsonPage, Response>> + Send>;
+pub(super) type ReadPage =
+    Box<dyn Fn(ListWindow) -> BoxFuture<'static, Result<JsonPage, Response>> + Send>;
 
 pub(super) struct PagedList {
     state: Arc<HttpState>,
@@ -173,16 +215,18 @@ impl PagedList {
     ) -> Result<(Bytes, Option<Bytes>), Response> {
         let memory = reserve(&self.state, &self.who, LIST_BYTES).await?;
         let page = (self.read)(window).await?;
-        let json = page.json.map_err(|cause| {
+        let is_last = is_only || page.next.is_none();
+        let text = page.json.and_then(|json| match page.shape {
+            PageShape::Sections => self.joiner.add_sections(&json, is_last),
+            shape => Ok(self.joiner.add(&json, shape == PageShape::Nested, is_last)),
+        });
+        let text = text.map_err(|cause| {
             refusal(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "InternalError",
                 &cause.to_string(),
             )
         })?;
-        let text = self
-            .joiner
-            .add(&json, page.is_nested, is_only || page.next.is_none());
         Ok((until_sent(text.into(), memory), page.next))
     }
 
@@ -240,6 +284,24 @@ mod tests {
             .zip(pages)
             .map(|(number, (json, is_nested))| joiner.add(json, *is_nested, number == pages.len()))
             .collect()
+    }
+
+    #[test]
+    fn sections_continue_across_pages() {
+        let mut joiner = PageJoiner::default();
+        let pages = [
+            "{}",
+            r#"{"a":[1],"b":[{"c":[]}]}"#,
+            "{}",
+            r#"{"b":[2]}"#,
+            r#"{"c":[3]}"#,
+        ];
+        let text = pages.map(|page| {
+            joiner
+                .add_sections(page, page == pages[4])
+                .expect("valid JSON")
+        });
+        assert_eq!(text.concat(), r#"{"a":[1],"b":[{"c":[]},2],"c":[3]}"#);
     }
 
     #[test]

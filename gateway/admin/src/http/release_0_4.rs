@@ -5,6 +5,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use minikv_cluster::kv::ListWindow;
+use minikv_service::declared::DeclaredState;
+use minikv_service::ops::apply::export_state;
 use minikv_service::ops::replication::links;
 
 use super::buckets::{self, AllBuckets};
@@ -16,7 +18,7 @@ use super::paging::RequestedPage;
 use super::providers::SignInSessions;
 use super::replication::Links;
 use super::wire::{Json, Query};
-use super::{HttpState, audit, lists};
+use super::{HttpState, audit, declared, lists};
 
 pub async fn tenants(by: AdminContext) -> Answer<Tenants> {
     let tenants = by.directory().tenants(by.rights()).await?;
@@ -84,4 +86,9 @@ pub async fn verify(state: State<Arc<HttpState>>) -> Response {
     audit::verify(state, RequestedPage(None))
         .await
         .into_response()
+}
+
+pub async fn export(by: AdminContext) -> Answer<DeclaredState> {
+    let state = export_state(&by.state.operations, &declared::caller(&by)).await?;
+    Ok(Json(state))
 }

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use http::{Method, StatusCode};
 use minikv_model::auth::policy::Dialect;
 use minikv_model::object::dates;
-use minikv_service::tenancy::identity::list::{KeyLine, ListHint};
+use minikv_service::tenancy::identity::list::{KeyLine, ListHint, UserLine};
 use minikv_service::tenancy::identity::rows::ROOT_USER;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use super::json_text::{JsonEntries, object};
 use super::ldap::{UserSource, create_if_missing};
 use super::policies::PolicyTarget;
 use super::port::{Admin, MinioAdminError, Path};
@@ -22,6 +23,9 @@ pub const NO_SUCH_KEY: &str = "XMinioAdminNoSuchAccessKey";
 
 /// The expiration listed for a key that never expires. Some versions of mc crash without one.
 const NEVER: &str = "1970-01-01T00:00:00Z";
+
+/// The size of a user in a list of keys, without its name and its keys.
+const USER_BYTES: usize = 64;
 
 /// MinIO's access key fields, for both creation and updates.
 #[derive(Default, Deserialize)]
@@ -198,7 +202,9 @@ pub async fn add(
     if let Some(expires) = find(admin, access_key).await?.expires {
         credentials["expiration"] = json!(expires);
     }
-    Ok(AdminReply::Sealed(json!({ "credentials": credentials })))
+    Ok(AdminReply::Sealed(
+        json!({ "credentials": credentials }).to_string(),
+    ))
 }
 
 /// Updates a key. `dialect` is used only if the key has no policy yet. A replacement policy keeps
@@ -266,7 +272,7 @@ pub async fn info(admin: &Admin, access_key: &str) -> Result<AdminReply, MinioAd
     // Clients released since 2025 also expect these.
     described["userType"] = json!("Service Account");
     described["userProvider"] = json!("builtin");
-    Ok(AdminReply::Sealed(described))
+    Ok(AdminReply::Sealed(described.to_string()))
 }
 
 /// The user that a call refers to. It defaults to the caller, and root's name is its access key.
@@ -280,16 +286,31 @@ fn owner(admin: &Admin, named: &str) -> String {
 }
 
 /// The keys of one user, by default the caller.
-pub async fn of_user(admin: &Admin, user: &str) -> Result<Vec<Value>, MinioAdminError> {
+pub async fn of_user(admin: &Admin, user: &str) -> Result<JsonEntries, MinioAdminError> {
     let user = owner(admin, user);
-    Ok(
-        service_accounts(admin, ListHint::OwnedBy([user.clone()].into()))
-            .await?
-            .iter()
-            .filter(|key| key.user == user)
-            .map(|key| described(admin, key))
-            .collect(),
-    )
+    let mut by_user = BTreeMap::from([(user.clone(), JsonEntries::default())]);
+    add_service_accounts(admin, ListHint::OwnedBy([user].into()), &mut by_user).await?;
+    Ok(by_user.into_values().next().unwrap_or_default())
+}
+
+async fn add_service_accounts(
+    admin: &Admin,
+    hint: ListHint,
+    by_user: &mut BTreeMap<String, JsonEntries>,
+) -> Result<(), MinioAdminError> {
+    let mut keep = |key: KeyLine| match by_user.get_mut(&key.user) {
+        Some(keys) if key.access_key != key.user => keys.push(described(admin, &key)),
+        _ => 0,
+    };
+    admin.each("access-keys", hint, &mut keep).await
+}
+
+/// Temporary keys are not in the directory.
+pub fn by_type(keys: JsonEntries) -> String {
+    object([
+        ("serviceAccounts", keys.into_array()),
+        ("stsKeys", "[]".to_owned()),
+    ])
 }
 
 /// Lists the keys of the specified users, of all users, or of the caller.
@@ -299,7 +320,7 @@ pub async fn list_by_user(
     source: UserSource,
 ) -> Result<AdminReply, MinioAdminError> {
     let (own, wants_all) = (owner(admin, ""), asked.get("all") == "true");
-    let mut wanted: Vec<String> = asked
+    let wanted: Vec<String> = asked
         .all(if source == UserSource::Ldap {
             "userDNs"
         } else {
@@ -308,58 +329,43 @@ pub async fn list_by_user(
         .into_iter()
         .map(|name| owner(admin, name))
         .collect();
+    let mut by_user: BTreeMap<String, JsonEntries> = BTreeMap::new();
     // A user who may manage only its own keys cannot list users.
-    let known = if wants_all || wanted.iter().any(|name| *name != own) {
+    if wants_all || wanted.iter().any(|name| *name != own) {
         let hint = if wants_all {
             ListHint::All
         } else {
             ListHint::Named(wanted.iter().cloned().collect())
         };
-        users::listed(admin, hint)
+        let mut keep = |user: UserLine| {
+            let bytes = user.name.len() + USER_BYTES;
+            by_user.entry(user.name).or_default();
+            bytes
+        };
+        admin
+            .each("users", hint, &mut keep)
             .await
-            .map_err(MinioAdminError::with_minio_denial)?
-    } else {
-        Vec::new()
-    };
-    if wants_all {
-        wanted = known.iter().map(|user| user.name.clone()).collect();
-    } else if let Some(unknown) = wanted
-        .iter()
-        .find(|name| **name != own && known.iter().all(|user| user.name != **name))
-    {
+            .map_err(MinioAdminError::with_minio_denial)?;
+        by_user.retain(|name, _| wants_all || wanted.contains(name));
+    }
+    if wants_all || wanted.is_empty() || wanted.contains(&own) {
+        by_user.entry(own).or_default();
+    }
+    if !wants_all && let Some(unknown) = wanted.iter().find(|name| !by_user.contains_key(*name)) {
         return Err(users::not_found(unknown));
     }
-    if wants_all || wanted.is_empty() {
-        wanted.push(own);
-    }
-    wanted.retain(|name| source.includes(admin, name));
-    // Temporary keys are not in the directory.
-    let with_keys = !["users-only", "sts-only"].contains(&asked.get("listType"));
-    let keys = if with_keys {
+    by_user.retain(|name, _| source.includes(admin, name));
+    if !["users-only", "sts-only"].contains(&asked.get("listType")) {
         let hint = if wants_all {
             ListHint::All
         } else {
-            ListHint::OwnedBy(wanted.iter().cloned().collect())
+            ListHint::OwnedBy(by_user.keys().cloned().collect())
         };
-        service_accounts(admin, hint).await?
-    } else {
-        Vec::new()
-    };
-    let mut by_user: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
-    for key in &keys {
-        by_user
-            .entry(&key.user)
-            .or_default()
-            .push(described(admin, key));
+        add_service_accounts(admin, hint, &mut by_user).await?;
     }
-    let of = |user: String| {
-        let keys = by_user.get(user.as_str()).map_or(&[][..], Vec::as_slice);
-        (
-            admin.shown_name(&user),
-            json!({ "serviceAccounts": keys, "stsKeys": [] }),
-        )
-    };
-    Ok(AdminReply::Sealed(Value::Object(
-        wanted.into_iter().map(of).collect(),
-    )))
+    let mut all = JsonEntries::default();
+    for (user, keys) in by_user {
+        all.insert(&admin.shown_name(&user), by_type(keys));
+    }
+    Ok(AdminReply::Sealed(all.into_object()))
 }

@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::error::WireError;
 
 /// A list is large above the limit divided by this.
-const LARGE_DIVISOR: usize = 32;
+const LARGE_DIVISOR: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(20);
 static LARGE: Semaphore = Semaphore::const_new(1);
 

@@ -83,6 +83,7 @@ impl Sealed<'_> {
 pub fn seal(text: &[u8], key: &BodyKey, salt: &[u8; 32], nonce: [u8; 8]) -> Vec<u8> {
     let stream = Stream::new(&AES_256_GCM, key, nonce);
     let mut body = [&salt[..], &[0], &nonce].concat();
+    body.reserve_exact(text.len() + (text.len() / FRAGMENT + 1) * TAG);
     let mut rest = text;
     for number in 1.. {
         let (fragment, after) = rest.split_at(rest.len().min(FRAGMENT));

@@ -7,6 +7,7 @@ use minikv_service::tenancy::identity::list::ListHint;
 use serde::Deserialize;
 use serde_json::json;
 
+use super::json_text::JsonEntries;
 use super::port::{Admin, MinioAdminError};
 use super::{AdminReply, read, users};
 
@@ -39,12 +40,10 @@ pub async fn find(admin: &Admin, name: &str) -> Result<GroupLine, MinioAdminErro
 }
 
 pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
-    let names: Vec<String> = listed(admin, ListHint::All)
-        .await?
-        .into_iter()
-        .map(|group| group.name)
-        .collect();
-    Ok(AdminReply::Json(json!(names).to_string()))
+    let mut names = JsonEntries::default();
+    let mut keep = |group: GroupLine| names.push(json!(group.name));
+    admin.each("groups", ListHint::All, &mut keep).await?;
+    Ok(AdminReply::Json(names.into_array()))
 }
 
 pub async fn info(admin: &Admin, name: &str) -> Result<AdminReply, MinioAdminError> {

@@ -16,6 +16,7 @@ mod call_memory;
 pub mod encrypted_body;
 mod groups;
 mod info;
+mod json_text;
 mod ldap;
 mod policies;
 mod port;
@@ -125,7 +126,7 @@ enum AdminReply {
     Nothing(StatusCode),
     Json(String),
     /// Encrypted with the caller's secret.
-    Sealed(Value),
+    Sealed(String),
 }
 
 /// The query of a request, decoded.
@@ -323,10 +324,7 @@ async fn done(
     let reply = match reply {
         AdminReply::Nothing(status) => (status, "", Vec::new()),
         AdminReply::Json(text) => (StatusCode::OK, "application/json", text.into()),
-        AdminReply::Sealed(value) => {
-            let text = value.to_string();
-            // Deriving the key takes 64 MiB.
-            drop(value);
+        AdminReply::Sealed(text) => {
             let sealed = encrypted(&key, text.as_bytes()).await;
             (StatusCode::OK, "application/octet-stream", sealed)
         }
@@ -432,14 +430,17 @@ async fn run(
         Call::KeyInfo => access_keys::info(admin, asked.need("accessKey")?).await,
         Call::KeysOfUser => {
             let keys = access_keys::of_user(admin, asked.get("user")).await?;
-            Ok(AdminReply::Sealed(json!({ "accounts": keys })))
+            Ok(AdminReply::Sealed(json_text::object([(
+                "accounts",
+                keys.into_array(),
+            )])))
         }
         Call::KeysOfLdapUser => {
             let mut keys = access_keys::of_user(admin, asked.get("userDN")).await?;
-            keys.retain(|_| asked.get("listType") != "sts-only");
-            Ok(AdminReply::Sealed(
-                json!({ "serviceAccounts": keys, "stsKeys": [] }),
-            ))
+            if asked.get("listType") == "sts-only" {
+                keys = Default::default();
+            }
+            Ok(AdminReply::Sealed(access_keys::by_type(keys)))
         }
         Call::KeysByUser => access_keys::list_by_user(admin, asked, source).await,
         Call::RemoveKey => access_keys::remove(admin, asked.need("accessKey")?).await,

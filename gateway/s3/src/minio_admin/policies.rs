@@ -11,12 +11,14 @@ use bytes::Bytes;
 use http::{Method, StatusCode};
 use minikv_model::auth::policy::{Dialect, builtin};
 use minikv_model::object::dates;
-use minikv_service::tenancy::identity::list::{ListHint, PolicyDocument, PolicyLine};
+use minikv_service::tenancy::identity::groups::GroupLine;
+use minikv_service::tenancy::identity::list::{ListHint, PolicyDocument, PolicyLine, UserLine};
 use minikv_service::tenancy::identity::minio_names;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
+use super::json_text::{JsonEntries, object};
 use super::ldap::{NEEDS_PROVIDER, UserSource, create_if_missing};
 use super::port::{Admin, MinioAdminError, Path};
 use super::{AdminQuery, AdminReply, groups, read, users};
@@ -131,19 +133,15 @@ pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
             names.insert(admin.policy_names.shown(&policy.name));
         }
     }
-    let mut listed = Vec::new();
+    let mut listed = JsonEntries::default();
     for name in names {
         match text(admin, &name).await {
             // A parallel call has removed it.
             Err(error) if error.code == NO_SUCH_POLICY => {}
-            text => {
-                let entry = format!("{}:{}", json!(name), text?);
-                admin.memory.add(entry.len())?;
-                listed.push(entry);
-            }
+            text => admin.memory.add(listed.insert(&name, text?))?,
         }
     }
-    Ok(AdminReply::Json(format!("{{{}}}", listed.join(","))))
+    Ok(AdminReply::Json(listed.into_object()))
 }
 
 pub async fn info(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioAdminError> {
@@ -317,7 +315,7 @@ pub async fn associate(
     let changed = admin.policy_names.all_shown(&changed);
     let now = dates::rfc3339(admin.now * 1_000);
     Ok(AdminReply::Sealed(
-        json!({ field: changed, "updatedAt": now }),
+        json!({ field: changed, "updatedAt": now }).to_string(),
     ))
 }
 
@@ -387,21 +385,49 @@ pub async fn entities(
             ListHint::All
         }
     };
-    let mut users = users::listed(admin, hint(named("user").collect())).await?;
-    let wanted = users
+    let policies = asked.all("policy");
+    let mut holders: BTreeMap<String, [JsonEntries; 2]> = BTreeMap::new();
+    let mut add_holder = |kind: usize, name: &str, attached: &[String]| -> usize {
+        attached
+            .iter()
+            .filter(|policy| {
+                !is_by_name && (policies.is_empty() || policies.contains(&policy.as_str()))
+            })
+            .map(|policy| {
+                holders.entry(policy.clone()).or_default()[kind].push(json!(admin.shown_name(name)))
+            })
+            .sum()
+    };
+    let (mut users, mut groups) = (Vec::<UserLine>::new(), Vec::<GroupLine>::new());
+    let wanted: BTreeSet<String> = named("user").collect();
+    let mut keep = |mut user: UserLine| {
+        if !source.includes(admin, &user.name) {
+            return 0;
+        }
+        user.policies = admin.policy_names.all_shown(&user.policies);
+        let bytes = add_holder(0, &user.name, &user.policies);
+        users.extend(wanted.contains(&user.name).then_some(user));
+        bytes
+    };
+    admin.each("users", hint(wanted.clone()), &mut keep).await?;
+    let wanted: BTreeSet<String> = users
         .iter()
         .flat_map(|user| user.groups.clone())
         .chain(named("group"))
         .collect();
-    let mut groups = groups::listed(admin, hint(wanted)).await?;
-    users.retain(|user| source.includes(admin, &user.name));
-    groups.retain(|group| source.includes(admin, &group.name));
-    for user in &mut users {
-        user.policies = admin.policy_names.all_shown(&user.policies);
-    }
-    for group in &mut groups {
+    let mut keep = |mut group: GroupLine| {
+        if !source.includes(admin, &group.name) {
+            return 0;
+        }
         group.policies = admin.policy_names.all_shown(&group.policies);
-    }
+        group.members = Vec::new();
+        let bytes = add_holder(1, &group.name, &group.policies);
+        groups.extend(wanted.contains(&group.name).then_some(group));
+        bytes
+    };
+    admin
+        .each("groups", hint(wanted.clone()), &mut keep)
+        .await?;
     let of_group = |name: &str| {
         let name = admin.stored_name(name);
         let group = groups.iter().find(|group| group.name == name)?;
@@ -419,37 +445,27 @@ pub async fn entities(
         let has_any = !user.policies.is_empty() || !inherited.is_empty();
         (has_any || source == UserSource::Any).then(|| json!({ "user": admin.shown_name(&name), "policies": user.policies, "memberOfMappings": inherited }))
     };
-    let mut holders: BTreeMap<&str, (Vec<String>, Vec<String>)> = BTreeMap::new();
-    for user in &users {
-        for policy in &user.policies {
-            holders
-                .entry(policy)
-                .or_default()
-                .0
-                .push(admin.shown_name(&user.name));
-        }
+    let mut of_policies = JsonEntries::default();
+    for (policy, [users, groups]) in holders {
+        of_policies.push(object([
+            ("policy", json!(policy).to_string()),
+            ("users", users.into_array()),
+            ("groups", groups.into_array()),
+        ]));
     }
-    for group in &groups {
-        for policy in &group.policies {
-            holders
-                .entry(policy)
-                .or_default()
-                .1
-                .push(admin.shown_name(&group.name));
-        }
-    }
-    if ["user", "group", "policy"]
-        .iter()
-        .any(|kind| !asked.get(kind).is_empty())
-    {
-        holders.retain(|policy, _| asked.all("policy").contains(policy));
-    }
-    let of_policy =
-        |(policy, (users, groups))| json!({ "policy": policy, "users": users, "groups": groups });
-    Ok(AdminReply::Sealed(json!({
-        "timestamp": dates::rfc3339(admin.now * 1_000),
-        "userMappings": asked.all("user").into_iter().filter_map(of_user).collect::<Value>(),
-        "groupMappings": asked.all("group").into_iter().filter_map(of_group).collect::<Value>(),
-        "policyMappings": holders.into_iter().map(of_policy).collect::<Value>(),
-    })))
+    let of_users: Value = asked.all("user").into_iter().filter_map(of_user).collect();
+    let of_groups: Value = asked
+        .all("group")
+        .into_iter()
+        .filter_map(of_group)
+        .collect();
+    Ok(AdminReply::Sealed(object([
+        (
+            "timestamp",
+            json!(dates::rfc3339(admin.now * 1_000)).to_string(),
+        ),
+        ("userMappings", of_users.to_string()),
+        ("groupMappings", of_groups.to_string()),
+        ("policyMappings", of_policies.into_array()),
+    ])))
 }

@@ -119,6 +119,13 @@ fn parsed(body: &[u8]) -> Value {
     serde_json::from_slice(body).unwrap_or(Value::Null)
 }
 
+fn entries<T: DeserializeOwned>(page: Value) -> Result<Vec<T>, MinioAdminError> {
+    serde_json::from_value(page).map_err(|error| {
+        let status = StatusCode::INTERNAL_SERVER_ERROR;
+        MinioAdminError::new(status, "InternalError", error.to_string())
+    })
+}
+
 impl Admin {
     /// Sends a request and returns the JSON response.
     pub async fn ask(
@@ -219,14 +226,27 @@ impl Admin {
         let mut all = Vec::new();
         let mut add = |page: Value, bytes: usize| {
             self.memory.add(bytes)?;
-            all.extend(serde_json::from_value::<Vec<T>>(page).map_err(|error| {
-                let status = StatusCode::INTERNAL_SERVER_ERROR;
-                MinioAdminError::new(status, "InternalError", error.to_string())
-            })?);
+            all.extend(entries::<T>(page)?);
             Ok(())
         };
         self.each_page(path, field, &mut add).await?;
         Ok(all)
+    }
+
+    /// Passes each entry of a collection to `keep`, which returns how many bytes it keeps.
+    pub async fn each<T: DeserializeOwned>(
+        &self,
+        collection: &str,
+        hint: ListHint,
+        keep: &mut (dyn FnMut(T) -> usize + Send),
+    ) -> Result<(), MinioAdminError> {
+        let mut add = |page: Value, _: usize| -> Result<(), MinioAdminError> {
+            let kept = entries::<T>(page)?.into_iter().map(&mut *keep).sum();
+            Ok(self.memory.add(kept)?)
+        };
+        let path = self.path(&[collection]).with_hint(hint);
+        self.each_page(&path, &collection.replace('-', "_"), &mut add)
+            .await
     }
 
     /// Fails unless the caller may list this collection.

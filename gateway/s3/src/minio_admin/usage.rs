@@ -17,12 +17,13 @@ use minikv_service::tenancy::tenant::own_name;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::json_text::{JsonEntries, object};
 use super::port::{Admin, MinioAdminError, Path};
 use super::{AdminReply, unavailable};
 use crate::error::WireError;
 
-/// What a small object in a response counts toward the limit.
-const OBJECT_BYTES: usize = 128;
+/// About the size of a bucket in the summary of an account.
+const BUCKET_BYTES: usize = 256;
 
 /// The usage of a tenant, or of one of its buckets.
 #[derive(Default, Deserialize)]
@@ -49,26 +50,34 @@ impl UsageLine {
             .unwrap_or_default())
     }
 
-    fn by_bucket<'a, T>(&'a self, value: impl Fn(&'a UsageLine) -> T) -> BTreeMap<&'a str, T> {
+    fn by_bucket(&self) -> BTreeMap<&str, &UsageLine> {
         self.buckets
             .iter()
-            .map(|bucket| (own_name(&bucket.name), value(bucket)))
+            .map(|bucket| (own_name(&bucket.name), bucket))
             .collect()
     }
 }
 
 pub async fn data_usage(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
     let tenant = UsageLine::of_tenant(admin).await?;
-    admin.memory.add(tenant.buckets.len() * OBJECT_BYTES)?;
-    let usage = json!({
-        "lastUpdate": dates::rfc3339(admin.now * 1_000),
-        "objectsCount": tenant.objects,
-        "objectsTotalSize": tenant.bytes,
-        "bucketsCount": tenant.buckets.len(),
-        "bucketsUsageInfo": tenant.by_bucket(|bucket| json!({ "size": bucket.bytes, "objectsCount": bucket.objects })),
-        "bucketsSizes": tenant.by_bucket(|bucket| bucket.bytes),
-    });
-    Ok(AdminReply::Json(usage.to_string()))
+    let (mut details, mut sizes) = (JsonEntries::default(), JsonEntries::default());
+    for (name, bucket) in tenant.by_bucket() {
+        let line = json!({ "size": bucket.bytes, "objectsCount": bucket.objects });
+        admin
+            .memory
+            .add(details.insert(name, line) + sizes.insert(name, bucket.bytes))?;
+    }
+    Ok(AdminReply::Json(object([
+        (
+            "lastUpdate",
+            json!(dates::rfc3339(admin.now * 1_000)).to_string(),
+        ),
+        ("objectsCount", tenant.objects.to_string()),
+        ("objectsTotalSize", tenant.bytes.to_string()),
+        ("bucketsCount", tenant.buckets.len().to_string()),
+        ("bucketsUsageInfo", details.into_object()),
+        ("bucketsSizes", sizes.into_object()),
+    ])))
 }
 
 /// Omits whatever the caller may not see.
@@ -98,13 +107,13 @@ pub async fn account(
         Err(error) if error.status == StatusCode::FORBIDDEN => UsageLine::default(),
         found => found?,
     };
-    let usage = tenant.by_bucket(|bucket| bucket);
+    let usage = tenant.by_bucket();
     let listed = match ops::list_bucket_names(ctx, &caller, ListBuckets::default()).await {
         Err(OpError::Denied) => Vec::new(),
         listed => listed.map_err(WireError::from)?.buckets,
     };
-    admin.memory.add(listed.len() * 3 * OBJECT_BYTES)?;
-    let mut buckets = Vec::new();
+    admin.memory.add(listed.len() * BUCKET_BYTES)?;
+    let mut buckets = JsonEntries::default();
     for bucket in listed {
         let name = BucketRef::named(own_name(&bucket.name));
         let allowed = ops::allowed_actions(ctx, &caller.again(), &name, "object")
@@ -130,8 +139,14 @@ pub async fn account(
         }
         buckets.push(line);
     }
-    let account = json!({ "AccountName": admin.shown_name(caller.user_name()), "Policy": combined_policy(&caller)?, "Buckets": buckets });
-    Ok(AdminReply::Json(account.to_string()))
+    Ok(AdminReply::Json(object([
+        (
+            "AccountName",
+            json!(admin.shown_name(caller.user_name())).to_string(),
+        ),
+        ("Policy", combined_policy(&caller)?.to_string()),
+        ("Buckets", buckets.into_array()),
+    ])))
 }
 
 /// The statements of all the user's policies. Null for root, whose access does not come from policies.

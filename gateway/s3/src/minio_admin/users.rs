@@ -8,6 +8,7 @@ use minikv_service::tenancy::identity::list::{ListHint, UserLine};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::json_text::JsonEntries;
 use super::port::{Admin, MinioAdminError};
 use super::{AdminReply, access_keys, policies, read};
 
@@ -71,11 +72,10 @@ fn described(admin: &Admin, user: &UserLine) -> Value {
 }
 
 pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
-    let users = listed(admin, ListHint::All).await?;
-    let users = users
-        .iter()
-        .map(|user| (user.name.clone(), described(admin, user)));
-    Ok(AdminReply::Sealed(Value::Object(users.collect())))
+    let mut users = JsonEntries::default();
+    let mut keep = |user: UserLine| users.insert(&user.name, described(admin, &user));
+    admin.each("users", ListHint::All, &mut keep).await?;
+    Ok(AdminReply::Sealed(users.into_object()))
 }
 
 pub async fn info(admin: &Admin, name: &str) -> Result<AdminReply, MinioAdminError> {

@@ -78,7 +78,7 @@ pub async fn list_buckets(
     list(ctx, caller, request, true).await
 }
 
-/// Like `list_buckets`, in bounded memory: it omits the settings, and fails if the list is too long.
+/// Like `list_buckets`, in bounded memory: it omits owners and settings, and fails if the list is too long.
 pub async fn list_bucket_names(
     ctx: &OpContext,
     caller: &Caller,
@@ -98,7 +98,7 @@ async fn admit_growth(from: usize, to: usize) -> Result<(), OpError> {
     if (from..to).contains(&STEP) {
         MemoryNeed::listing(1_000).reserve().await?;
     }
-    if (from..to).contains(&(most / 3)) {
+    if (from..to).contains(&(most / 6)) {
         MemoryNeed::values((most * LINE_BYTES) as u64)
             .reserve()
             .await?;
@@ -167,7 +167,7 @@ async fn list(
             .map_err(failed)?;
         if !with_settings {
             for bucket in &mut found {
-                bucket.settings = Bytes::new();
+                (bucket.settings, bucket.owner) = (Bytes::new(), String::new());
             }
             admit_growth(buckets.len(), buckets.len() + found.len()).await?;
         }

@@ -14,6 +14,9 @@ use crate::store::{ListItem, ListRequest};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::request_memory::MemoryNeed;
 
+/// Each scan passes up to a million delete markers.
+const MAX_V1_SCANS: usize = 100;
+
 /// Where a page starts.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Start {
@@ -91,7 +94,8 @@ pub(super) fn page_size(name: &'static str, asked: Option<i32>) -> Result<PageSi
     PageSize::new(asked).ok_or_else(negative)
 }
 
-/// A truncated page is never empty, so its last name can serve as the marker.
+/// A truncated page is never empty, so its last name can serve as the marker. s3cmd takes an empty page
+/// for the last one, even if it has a `NextMarker`.
 pub async fn list_objects(
     ctx: &OpContext,
     caller: &Caller,
@@ -163,15 +167,17 @@ async fn list(
         max: page.lines,
         ..ListRequest::default()
     };
-    let store = bucket.store();
-    let scanned = if may_be_empty {
-        store.scan_once(&bucket, scan)
-    } else {
-        store.scan_bounded(&bucket, scan)
-    };
-    let scanned = scanned
+    let scans = if may_be_empty { 1 } else { MAX_V1_SCANS };
+    let scanned = bucket
+        .store()
+        .scan_at_most(&bucket, scan, scans)
         .await
         .map_err(|error| OpError::kv(error, &bucket.name, ""))?;
+    if !may_be_empty && scanned.items.is_empty() && scanned.next.is_some() {
+        return Err(OpError::Request(format!(
+            "ListObjects cannot skip more than {MAX_V1_SCANS} million delete markers in a row; use ListObjectsV2, or remove them with a lifecycle rule"
+        )));
+    }
     reply.objects.reserve(scanned.items.len());
     for item in scanned.items {
         match item {

@@ -63,15 +63,18 @@ mod quotas;
 mod range;
 mod rate_limits;
 mod reading;
+mod remaining_ttl;
 mod renew_object;
 pub mod replication;
 pub mod stored_secrets;
 mod transact;
 mod upload_part;
 mod upload_part_copy;
+mod usable_buckets;
 mod version;
 mod version_name;
 mod watch_objects;
+mod watch_values;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -151,10 +154,11 @@ pub use put_object::{PutObject, PutReply, put_object, put_object_with};
 pub use put_object_tagging::put_object_tagging;
 pub use quotas::{
     Quota, QuotaSubject, continued_tenant, find_account, get_quota, put_quota, tenant_ids, usage,
-    usage_of_tenants, usage_page,
+    usage_of_tenants, usage_page, usage_sample,
 };
 pub use range::{MAX_VALUE_BYTES, RangeLine, RangeObjects, RangeReply, RangeStart, range_objects};
 pub use rate_limits::{change_rate_limits, follow_rate_limits, rate_limits};
+pub use remaining_ttl::{WithTtl, get_with_ttl, head_with_ttl};
 pub use renew_object::{RenewObject, renew_object};
 pub use replication::{
     LEADS_TO, STORE, delete_bucket_replication, get_bucket_replication, put_bucket_replication,
@@ -164,11 +168,13 @@ pub use transact::{
 };
 pub use upload_part::{PartReply, UploadPart, upload_part};
 pub use upload_part_copy::{PartCopyReply, UploadPartCopy, upload_part_copy};
+pub use usable_buckets::{usable_bucket_page, usable_folders};
 pub use version::VersionRef;
 pub use version_name::VersionName;
 pub use watch_objects::{
     Changes, ObjectChange, ObjectWatch, UnboundedResponse, WatchObjects, WatchToken, watch_objects,
 };
+pub(crate) use watch_values::ValueReader;
 
 use crate::federation::Federation;
 use crate::outbound::Outbound;
@@ -205,6 +211,7 @@ struct Inner {
     outbound: Outbound,
     replications: replication::Replications,
     pages: PageMemory,
+    s3_url: RwLock<Option<String>>,
 }
 
 impl OpContext {
@@ -234,6 +241,7 @@ impl OpContext {
                 outbound,
                 replications: replication::Replications::default(),
                 pages: PageMemory::default(),
+                s3_url: RwLock::default(),
             }),
             region: DEFAULT_REGION.into(),
             needs_region: false,
@@ -260,6 +268,18 @@ impl OpContext {
     /// The object ownership of a new bucket if the request does not specify one.
     pub fn default_ownership(&self) -> Ownership {
         self.default_ownership
+    }
+
+    #[doc(hidden)]
+    pub fn with_s3_url(self, url: Option<String>) -> OpContext {
+        *self.inner.s3_url.write() = url;
+        self
+    }
+
+    /// The setting `s3-url`.
+    #[doc(hidden)]
+    pub fn s3_url(&self) -> Option<String> {
+        self.inner.s3_url.read().clone()
     }
 
     pub fn with_rates(mut self, limits: RateLimits) -> OpContext {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_cluster::kv::{BucketUsage, DirectoryPage, IdentityView, Kv, ListWindow};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
@@ -10,6 +11,7 @@ use minikv_model::auth::principal::PrincipalRole;
 
 use crate::ops::{OpContext, OpError, authorize};
 use crate::store::{AccountId, GatewayStore, KvError, Limit, TenantId, TenantUsage, Usage};
+use crate::tenancy::history::{Sample, StoredUsage};
 use crate::tenancy::paging::TableReader;
 use crate::tenancy::tenant::is_system;
 
@@ -125,6 +127,44 @@ pub async fn tenant_ids(ctx: &OpContext, caller: &Caller) -> Result<Vec<TenantId
         ids.extend(tenants.iter().map(|tenant| tenant.id));
     }
     Ok(ids)
+}
+
+/// The totals of `usage` for the history, without times or requests. It reads the buckets in pages.
+pub fn usage_sample<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+) -> BoxFuture<'a, Result<Sample, OpError>> {
+    Box::pin(async move {
+        let kv = open(ctx, caller, Action::ReadUsage).await?.kv();
+        let mut accounts = Vec::from_iter(
+            tenant_ids(ctx, caller)
+                .await?
+                .into_iter()
+                .map(AccountId::Tenant),
+        );
+        let (mut sample, mut reader) = (Sample::default(), TableReader::unlimited(kv));
+        loop {
+            for (account, (usage, _)) in accounts
+                .iter()
+                .zip(kv.quotas(&accounts).await.map_err(failed)?)
+            {
+                let stored = StoredUsage(usage.counted().bytes, usage.counted().objects);
+                match account {
+                    AccountId::Tenant(id) => sample.tenants.insert(id.0, stored),
+                    AccountId::Bucket(id) => sample.buckets.insert(id.0, stored),
+                };
+            }
+            let page = reader.read(|view, window| view.bucket_page(None, window));
+            let Some(mut buckets) = page.await.map_err(failed)? else {
+                return Ok(sample);
+            };
+            buckets.retain(|bucket| sample.tenants.contains_key(&bucket.tenant.0));
+            accounts = buckets
+                .iter()
+                .map(|bucket| AccountId::Bucket(bucket.id))
+                .collect();
+        }
+    })
 }
 
 /// The tenant whose buckets a page of `usage_page` continues, and where.
@@ -293,6 +333,8 @@ mod tests {
                 create_bucket(ctx, &owner, call).await.unwrap();
             }
         }
+        let whole = Sample::of(0, (0, 0), &usage(ctx, root).await.unwrap());
+        assert_eq!(usage_sample(ctx, root).await.unwrap(), whole);
         for rows in 1..=6 {
             let (mut joined, mut next) = (Vec::<TenantUsage>::new(), Some(Bytes::new()));
             while let Some(from) = next {

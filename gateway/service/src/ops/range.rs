@@ -106,7 +106,7 @@ pub async fn range_objects(
         max: request.max.clamp(1, MAX_PAGE),
         ..ListRequest::default()
     };
-    let scanned = bucket.store().scan_once(&bucket, scan).await;
+    let scanned = bucket.store().scan_at_most(&bucket, scan, 1).await;
     let scanned = scanned.map_err(|error| OpError::kv(error, &bucket.name, ""))?;
 
     let mut next = scanned.next.map(|next| next.after);
@@ -210,7 +210,7 @@ async fn line(
     }
 }
 
-async fn value_of(
+pub(super) async fn value_of(
     ctx: &OpContext,
     bucket: &AuthorizedBucket<'_>,
     version: &Version,

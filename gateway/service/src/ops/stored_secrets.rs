@@ -10,16 +10,23 @@ use minikv_model::object::encryption::ring::KeyRing;
 
 use crate::tenancy::identity::rows::KINDS_WITH_SECRETS;
 use crate::tenancy::identity::sealed::delegate_row;
+use crate::tenancy::paging::TableReader;
 
 /// Returns the number of rows that depended on a master key.
 pub fn delegate_all<'a>(kv: &'a Kv, ring: &'a KeyRing) -> BoxFuture<'a, Result<usize, KvError>> {
     Box::pin(async move {
         let mut found = 0;
         for kind in KINDS_WITH_SECRETS {
-            for (name, row) in kv.identities(|view| view.all(&[kind])).await? {
-                if delegate_row(&row, ring).is_some() {
-                    found += 1;
-                    delegate_identity(kv, ring, [&[kind], &name[..]].concat().into()).await?;
+            let mut reader = TableReader::unlimited(kv);
+            while let Some(rows) = reader
+                .read(|view, window| view.kind_page(kind, window))
+                .await?
+            {
+                for (name, row) in rows {
+                    if delegate_row(&row, ring).is_some() {
+                        found += 1;
+                        delegate_identity(kv, ring, [&[kind], &name[..]].concat().into()).await?;
+                    }
                 }
             }
         }

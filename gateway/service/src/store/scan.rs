@@ -55,34 +55,35 @@ impl GatewayStore {
     pub(crate) fn scan_bounded<'a>(
         &'a self,
         bucket: &'a Bucket,
+        request: ListRequest,
+    ) -> BoxFuture<'a, Result<Scanned, KvError>> {
+        self.scan_at_most(bucket, request, usize::MAX)
+    }
+
+    /// Bounded in rows too: the page is empty if this many of the core's pages are.
+    pub(crate) fn scan_at_most<'a>(
+        &'a self,
+        bucket: &'a Bucket,
         mut request: ListRequest,
+        mut scans: usize,
     ) -> BoxFuture<'a, Result<Scanned, KvError>> {
         Box::pin(async move {
             loop {
-                let scanned = self.scan_once(bucket, request.clone()).await?;
-                match scanned.next {
-                    Some(next) if scanned.items.is_empty() => {
+                let page = self.kv().list_bounded(bucket, request.clone()).await?;
+                match page.resume {
+                    Some(next) if page.items.is_empty() && scans > 1 => {
                         (request.after, request.after_version) = (next.after, next.after_version);
                         request.after_hidden = next.after_hidden;
+                        scans -= 1;
                     }
-                    _ => return Ok(scanned),
+                    next => {
+                        return Ok(Scanned {
+                            items: page.items,
+                            next,
+                        });
+                    }
                 }
             }
-        })
-    }
-
-    /// Bounded in rows too, for callers that can continue after an empty page.
-    pub(crate) fn scan_once<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        request: ListRequest,
-    ) -> BoxFuture<'a, Result<Scanned, KvError>> {
-        Box::pin(async move {
-            let page = self.kv().list_bounded(bucket, request).await?;
-            Ok(Scanned {
-                items: page.items,
-                next: page.resume,
-            })
         })
     }
 

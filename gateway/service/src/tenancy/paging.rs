@@ -42,7 +42,7 @@ pub(crate) fn after(name: &str) -> Bytes {
 
 /// The size of the largest list that is built in one piece. That takes several times as much memory.
 pub fn max_whole_bytes() -> usize {
-    (memory::budget() / 32) as usize
+    (memory::budget() / 16) as usize
 }
 
 /// The error message for a list beyond `max_whole_bytes`.
@@ -56,13 +56,24 @@ pub fn too_large(instead: &str) -> String {
 pub(crate) struct TableReader<'a> {
     kv: &'a Kv,
     window: Option<ListWindow>,
+    windows_left: usize,
 }
 
 impl<'a> TableReader<'a> {
+    /// For a page of a list. Fails if the table is too long for that.
     pub fn new(kv: &'a Kv, window: ListWindow) -> TableReader<'a> {
         TableReader {
             kv,
             window: Some(window),
+            windows_left: ListWindow::MAX_SCANNED_ROWS / ListWindow::FIRST.rows,
+        }
+    }
+
+    /// For background jobs.
+    pub fn unlimited(kv: &'a Kv) -> TableReader<'a> {
+        TableReader {
+            windows_left: usize::MAX,
+            ..TableReader::new(kv, ListWindow::FIRST)
         }
     }
 
@@ -77,6 +88,10 @@ impl<'a> TableReader<'a> {
         let Some(window) = self.window.take() else {
             return Ok(None);
         };
+        self.windows_left = self
+            .windows_left
+            .checked_sub(1)
+            .ok_or_else(ListWindow::scan_too_long)?;
         let page = self.kv.identities(|view| look(view, &window)).await?;
         if let Some(next) = page.next {
             self.window = Some(window.at(next));

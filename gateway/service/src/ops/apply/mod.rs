@@ -14,6 +14,7 @@
 mod buckets;
 mod diff;
 mod export;
+mod export_pages;
 mod identities;
 mod named;
 mod plan;
@@ -21,7 +22,7 @@ mod snapshot;
 mod targets;
 
 pub use diff::{AppliedChange, FieldChange, ItemKind};
-pub use export::{export_bytes, export_state};
+pub use export_pages::{StateExport, export_state};
 use minikv_cluster::kv::{IdentityChange, IdentityView, Kv};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::external_name;

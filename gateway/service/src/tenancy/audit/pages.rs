@@ -31,6 +31,9 @@ use crate::store::{Bucket, GatewayStore, KvError};
 pub const END: &str = "end";
 /// The listed objects, those that are read ahead, and the decompressor.
 pub const READER_BYTES: usize = 4 << 20;
+/// How much is read for a client that does not page.
+pub(super) const MAX_UNPAGED_OBJECTS: usize = 10_000_000;
+pub(super) const MAX_UNPAGED_BYTES: usize = 64usize.saturating_mul(1 << 30);
 /// An object is named for its start time, and holds records up to this much later.
 const SPAN_MS: u64 = 10_000;
 /// This many older objects of other nodes are searched for records that are newer than the found ones.
@@ -51,8 +54,8 @@ impl SearchLimits {
         if expects_one_response(search) {
             SearchLimits {
                 returned_bytes: (memory::budget() / 64).max(8 << 20) as usize,
-                searched_bytes: usize::MAX,
-                objects: usize::MAX,
+                searched_bytes: MAX_UNPAGED_BYTES,
+                objects: MAX_UNPAGED_OBJECTS,
             }
         } else {
             SearchLimits {
@@ -161,7 +164,7 @@ impl AuditPage {
 #[derive(Debug, thiserror::Error)]
 pub enum SearchError {
     #[error(
-        "these records are too large for one response; request fewer, use minikv audit search, or upgrade the client"
+        "these records are too large or too far back for one response; request fewer, use minikv audit search, or upgrade the client"
     )]
     TooLarge,
     #[error(transparent)]

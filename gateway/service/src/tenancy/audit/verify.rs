@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::Audit;
 use super::batch::{self, AuditBatchHeader, ChainLink, Name};
 use super::objects::{page, read, read_batches};
+use super::pages::{MAX_UNPAGED_BYTES, MAX_UNPAGED_OBJECTS};
 use super::retention::begin;
 use crate::store::{Bucket, GatewayStore, KvError, VersionSelector};
 
@@ -29,6 +30,12 @@ const MAX_TOLD: usize = 100;
 const MAX_CHAINS: usize = 128;
 /// Objects are not kept, so a page reads this many times the bytes of its window.
 const READ_PER_WINDOW_BYTE: usize = 64;
+/// The page of a client that cannot continue.
+pub const UNPAGED: ListWindow = ListWindow {
+    from: Bytes::new(),
+    rows: MAX_UNPAGED_OBJECTS,
+    bytes: MAX_UNPAGED_BYTES / READ_PER_WINDOW_BYTE,
+};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "AuditVerified")]
@@ -128,7 +135,7 @@ impl Audit {
             let store = &self.inner.store;
             let mut chains: BTreeMap<u64, Chain> = BTreeMap::new();
             let (mut after, mut newest) = decode_position(&window.from);
-            let mut bytes_left = window.bytes.saturating_mul(READ_PER_WINDOW_BYTE);
+            let mut bytes = 0;
             loop {
                 let versions = page(store, &bucket, after, 1_000).await?;
                 after = match versions.last() {
@@ -144,7 +151,7 @@ impl Audit {
                                 .await?
                         }
                     };
-                    bytes_left = bytes_left.saturating_sub(object.as_ref().map_or(0, Bytes::len));
+                    bytes += object.as_ref().map_or(0, Bytes::len) as u64;
                     let object = match object {
                         Ok(object) => batch::open(&object).map_err(|error| error.to_string()),
                         Err(error @ KvError::Damaged(_)) => Err(error.to_string()),
@@ -167,8 +174,11 @@ impl Audit {
                     }
                     all.objects += 1;
                     all.since.get_or_insert(when);
-                    let is_full = bytes_left == 0 || all.objects >= window.rows as u64;
-                    if is_full && newest.len() <= MAX_CHAINS {
+                    let fills = |page: &ListWindow| {
+                        all.objects >= page.rows as u64
+                            || bytes / READ_PER_WINDOW_BYTE as u64 >= page.bytes as u64
+                    };
+                    if fills(&window) && (newest.len() <= MAX_CHAINS || fills(&UNPAGED)) {
                         return Ok((all, Some(encode_position(name, &newest))));
                     }
                     task::yield_now().await;

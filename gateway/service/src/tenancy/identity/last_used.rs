@@ -11,7 +11,7 @@
 //!
 //! A killed process loses the uses of the last minute.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,10 +24,12 @@ use minikv_model::object::etag::hex;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
+use super::indexes::KEYS;
 use super::list::KeyLine;
 use super::rows;
 use crate::store::{Conditions, GatewayStore, KvError, Refusal, VersionSelector};
 use crate::tenancy::audit::{self, objects};
+use crate::tenancy::paging::TableReader;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 const DAY_MS: u64 = 86_400_000;
@@ -101,11 +103,19 @@ impl LastUsed {
         Box::pin(async move {
             let bucket = audit::own_bucket(self.store.kv()).await?;
             let (before, etag) = self.read().await?;
-            let mut days = Days::clone(&before);
-            merge(&mut days, new);
-            let keys = self.store.kv().identities(rows::keys).await?;
-            let keys: BTreeSet<String> = keys.into_iter().map(|(key, _)| key).collect();
-            days.retain(|key, _| keys.contains(key));
+            // Deleted keys are left out.
+            let (mut days, mut reader) = (Days::new(), TableReader::unlimited(self.store.kv()));
+            while let Some(keys) = reader
+                .read(|view, window| view.kind_page(KEYS.id(), window))
+                .await?
+            {
+                for (key, _) in keys {
+                    let key = String::from_utf8_lossy(&key);
+                    if let Some(day) = before.get(&*key).max(new.get(&*key)) {
+                        days.insert(key.into_owned(), *day);
+                    }
+                }
+            }
             if days == *before {
                 return Ok(true);
             }

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Buf;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{
     DirectoryIndex, DirectoryPage, EngineError, IdentityRange, IdentityView, IndexTerm, ListWindow,
@@ -77,7 +78,7 @@ fn tenant_rows<T: DeserializeOwned>(
 }
 
 /// A window of `KEYS` or `SESSIONS`, with the rows of these owners or of all.
-fn key_rows(
+pub(super) fn key_rows(
     view: &IdentityView<'_>,
     index: DirectoryIndex,
     owners: Option<&BTreeSet<KeyOwner<'_>>>,
@@ -135,8 +136,10 @@ impl Identities {
         }))
     }
 
-    pub async fn user_page(&self, query: ListQuery<'_>) -> LinePage<UserLine> {
+    /// A position begins with the identity revision of the first page.
+    pub async fn user_page(&self, mut query: ListQuery<'_>) -> LinePage<UserLine> {
         let by = query.by;
+        let began_at = query.window.from.try_get_u64().ok();
         let look = |view: &IdentityView<'_>| -> Listed<DirectoryPage<(TenantId, UserLine)>> {
             let ranges = user_ranges(settled!(only(view, by, query.tenant)?), None);
             let page = tenant_rows::<User>(view, "user", &ranges, query.hint, &query.window)?;
@@ -177,7 +180,24 @@ impl Identities {
                 next: page.next,
             }))
         };
-        let page = self.list(look).await?;
+        let mut page = self.list(look).await?;
+        if began_at.is_some() || page.next.is_some() {
+            let (now, has_index) = self
+                .kv
+                .identities(|view| Ok((view.revision()?, view.has_index(KEYS)?)))
+                .await?;
+            let revision = began_at.unwrap_or(now).min(now);
+            page.next = page
+                .next
+                .map(|next| [&revision.to_be_bytes()[..], &next[..]].concat().into());
+            if !has_index {
+                let counts = self.key_counts(revision).await?;
+                return Ok(page.map(|(_, user)| UserLine {
+                    access_keys: counts.get(&user.canonical_id),
+                    ..user
+                }));
+            }
+        }
         let owners: BTreeSet<KeyOwner<'_>> = page
             .items
             .iter()

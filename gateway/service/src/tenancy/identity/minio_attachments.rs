@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{EngineError, IdentityChange, IdentityView};
+use minikv_cluster::kv::{DirectoryPage, EngineError, IdentityChange, IdentityView, ListWindow};
 
 use super::change::{
     ChangeError, Planned, UserRef, managed_user, may_pass_on, tenant, without_duplicates,
@@ -16,6 +16,7 @@ use super::change::{
 use super::groups::{GroupRef, grantable_group, managed_members};
 use super::rights::Rights;
 use super::{Identities, indexes, minio_names, rows};
+use crate::tenancy::paging::TableReader;
 
 #[derive(Clone, Copy)]
 pub enum PolicyHolder<'a> {
@@ -40,7 +41,7 @@ fn marker_key(policy: &str, holder: &[u8]) -> Bytes {
 }
 
 /// Replaces each marked policy with the one that its name in MinIO refers to now.
-pub(super) fn follow(
+pub(crate) fn follow(
     view: &IdentityView<'_>,
     tenant: TenantId,
     holder: &[u8],
@@ -169,29 +170,35 @@ impl Identities {
         &self,
         holder: Option<&[u8]>,
     ) -> Result<(), ChangeError> {
-        let find = |view: &IdentityView<'_>| -> Result<Vec<Bytes>, EngineError> {
-            let mut orphans = Vec::new();
-            let markers = match holder {
-                Some(holder) => indexes::markers_of(view, holder)?,
-                None => view.all(MARKER_ROWS)?,
+        let find = |view: &IdentityView<'_>, window: &ListWindow| {
+            let mut items = Vec::new();
+            let page = match holder {
+                Some(holder) => DirectoryPage::last(indexes::markers_of(view, holder)?),
+                None => view.kind_page(MARKER_ROWS[0], window)?,
             };
-            for (marker, _) in markers {
+            for (marker, _) in page.items {
                 if is_orphan(view, &marker)? {
-                    orphans.push(marker);
+                    items.push(marker);
                 }
             }
-            Ok(orphans)
-        };
-        for marker in self.kv.identities(find).await? {
-            self.change(&|view| {
-                let change = if is_orphan(view, &marker)? {
-                    IdentityChange::Delete([MARKER_ROWS, &marker[..]].concat().into())
-                } else {
-                    IdentityChange::Nothing
-                };
-                Ok(Ok((change, ())))
+            Ok(DirectoryPage {
+                items,
+                next: page.next,
             })
-            .await?;
+        };
+        let mut reader = TableReader::unlimited(&self.kv);
+        while let Some(orphans) = reader.read(&find).await? {
+            for marker in orphans {
+                self.change(&|view| {
+                    let change = if is_orphan(view, &marker)? {
+                        IdentityChange::Delete([MARKER_ROWS, &marker[..]].concat().into())
+                    } else {
+                        IdentityChange::Nothing
+                    };
+                    Ok(Ok((change, ())))
+                })
+                .await?;
+            }
         }
         Ok(())
     }

@@ -32,9 +32,11 @@ macro_rules! refuse {
 }
 
 pub mod access_keys;
+pub mod bucket_grants;
 pub mod change;
 pub mod groups;
 mod indexes;
+pub(crate) mod key_counts;
 pub mod last_used;
 pub mod list;
 mod list_pages;
@@ -102,6 +104,7 @@ pub struct Identities {
     ring: SharedRing,
     /// When all keys and markers were last checked for deleted owners.
     swept_ms: Arc<AtomicU64>,
+    key_counts: Arc<tokio::sync::Mutex<Arc<key_counts::KeyCounts>>>,
 }
 
 /// An access key and its related rows, read from one view. Its policies are not parsed yet.
@@ -128,6 +131,7 @@ impl Identities {
             keys,
             ring,
             swept_ms: Arc::default(),
+            key_counts: Arc::default(),
         }
     }
 

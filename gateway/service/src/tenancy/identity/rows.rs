@@ -19,8 +19,8 @@ use bytes::Bytes;
 use minikv_base::env::random;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{
-    ClusterVersion, DirectoryIndex, EXTERNAL_USER_ROWS, EngineError, GROUPS_AND_PROVIDERS,
-    IdentityView, IndexTerm, SESSION_ROWS,
+    ClusterVersion, DirectoryIndex, DirectoryPage, EXTERNAL_USER_ROWS, EngineError,
+    GROUPS_AND_PROVIDERS, IdentityView, IndexTerm, ListWindow, SESSION_ROWS,
 };
 use minikv_model::auth::external_name;
 use minikv_model::auth::policy::Dialect;
@@ -386,7 +386,7 @@ fn candidates<T: DeserializeOwned>(
 }
 
 /// Decodes the rows that were found under `prefix`.
-pub(super) fn decode_all<T: DeserializeOwned>(
+pub(crate) fn decode_all<T: DeserializeOwned>(
     found: Vec<(Bytes, Bytes)>,
     of: Option<TenantId>,
     what: &str,
@@ -490,7 +490,7 @@ pub(super) fn decode_named<T: DeserializeOwned>(
 }
 
 /// The kinds of users, groups, policies, access keys and providers.
-pub(crate) const DECLARED_KINDS: [u8; 6] = [b'u', EXTERNAL_USER_ROWS, b'g', b'p', b'k', b'i'];
+const DECLARED_KINDS: [u8; 6] = [b'u', EXTERNAL_USER_ROWS, b'g', b'p', b'k', b'i'];
 
 /// The rows of all users, groups, policies, access keys and providers, by key.
 pub(crate) fn all_encoded(view: &IdentityView<'_>) -> Result<BTreeMap<Bytes, Bytes>, EngineError> {
@@ -506,6 +506,15 @@ pub(crate) fn all_encoded(view: &IdentityView<'_>) -> Result<BTreeMap<Bytes, Byt
 /// All access keys, except sign-in sessions.
 pub fn keys(view: &IdentityView<'_>) -> Result<Vec<(String, Key)>, EngineError> {
     decode_named(view.all(b"k")?, "access key")
+}
+
+/// A page of `keys`.
+pub(crate) fn key_page(
+    view: &IdentityView<'_>,
+    window: &ListWindow,
+) -> Result<DirectoryPage<(String, Key)>, EngineError> {
+    view.kind_page(b'k', window)?
+        .and_then(|found| decode_named(found, "access key"))
 }
 
 pub fn sessions(view: &IdentityView<'_>) -> Result<Vec<(String, Key)>, EngineError> {

@@ -32,10 +32,12 @@ use super::access_keys::{CreatedKey, draw_secret};
 use super::change::{ChangeError, Delegation, Planned};
 use super::indexes;
 use super::list::{ListQuery, Listed};
+use super::list_pages::key_rows;
 use super::permissions::StoredUser;
 use super::providers::StoredProvider;
 use super::rights::Rights;
 use super::rows::{self, Claims};
+use crate::tenancy::paging::TableReader;
 
 const HOUR_MS: u64 = 3_600_000;
 const INTERACTIVE_MS: u64 = 12 * HOUR_MS;
@@ -354,11 +356,17 @@ impl Identities {
         let Some(now_ms) = self.kv.clock().trusted_ms() else {
             return Ok(());
         };
-        for (id, key) in self.kv.identities(rows::sessions).await? {
-            // The ID determines the expiry, so the row cannot have been replaced by a valid one.
-            if key.expires_ms.is_some_and(|at| at <= now_ms) {
-                self.change(&|_| Ok(Ok((IdentityChange::Delete(rows::access_key(&id)), ()))))
-                    .await?;
+        let mut reader = TableReader::unlimited(&self.kv);
+        while let Some(sessions) = reader
+            .read(|view, window| key_rows(view, indexes::SESSIONS, None, window))
+            .await?
+        {
+            for (id, key) in sessions {
+                // The ID determines the expiry, so the row cannot have been replaced by a valid one.
+                if key.expires_ms.is_some_and(|at| at <= now_ms) {
+                    self.change(&|_| Ok(Ok((IdentityChange::Delete(rows::access_key(&id)), ()))))
+                        .await?;
+                }
             }
         }
         Ok(())

@@ -519,3 +519,40 @@ async fn pages_of_any_size_add_up_to_the_whole_list() {
     }
     world.end().await;
 }
+
+#[tokio::test]
+async fn keys_are_counted_once_for_all_pages_of_a_list() {
+    let world = World::start().await;
+    let (there, kv) = (&world.gateways[1], world.node.kv());
+    let alice = &there.users(world.by(), None).await.unwrap()[0].canonical_id;
+    for count in 0..3 {
+        let first_page = kv.identities(|view| view.revision()).await.unwrap();
+        assert_eq!(
+            there.key_counts(first_page).await.unwrap().get(alice),
+            count
+        );
+        world.key().await;
+        let later = there.key_counts(first_page).await.unwrap();
+        assert_eq!((later.get(alice), later.get("another")), (count, 0));
+    }
+    world.end().await;
+}
+
+#[tokio::test]
+async fn page_fails_instead_of_scanning_without_end() {
+    let world = World::start().await;
+    let (kv, mut scanned) = (world.node.kv(), 0);
+    let mut reader = crate::tenancy::paging::TableReader::new(&kv, ListWindow::FIRST);
+    let endless = |_: &IdentityView<'_>, window: &ListWindow| {
+        Ok(DirectoryPage {
+            items: vec![(); window.rows],
+            next: Some("more".into()),
+        })
+    };
+    while let Ok(rows) = reader.read(&endless).await {
+        scanned += rows.unwrap().len();
+        assert!(scanned <= ListWindow::MAX_SCANNED_ROWS);
+    }
+    assert_eq!(scanned, ListWindow::MAX_SCANNED_ROWS);
+    world.end().await;
+}

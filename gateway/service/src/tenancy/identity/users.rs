@@ -3,10 +3,13 @@
 //! Always true: deleting a user invalidates its keys in the same entry, because they refer to the
 //! user's ID, which is never reused. Their rows are removed later.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{EngineError, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView};
+use minikv_cluster::kv::{
+    DirectoryPage, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, ListWindow,
+};
 use minikv_model::auth::principal::DEFAULT_TENANT;
 use minikv_model::config::users::{DEMO_TENANT, is_word};
 
@@ -15,9 +18,11 @@ use super::change::{
     ChangeError, Planned, StatusChange, UserRef, bad_name, check_new_name, managed_user,
     may_pass_on, only_own_tenant, tenant, without_duplicates,
 };
-use super::indexes::{KEYS, KeyOwner, keys_of};
+use super::indexes::{KEYS, KeyOwner};
+use super::list_pages::key_rows;
 use super::rights::Rights;
 use super::{Identities, rows};
+use crate::tenancy::paging::TableReader;
 use crate::tenancy::tenant::TenantSettings;
 
 /// How often to look for rows that interrupted deletions have left behind.
@@ -223,29 +228,32 @@ impl Identities {
         &self,
         of: Option<KeyOwner<'_>>,
     ) -> Result<(), ChangeError> {
-        let find = |view: &IdentityView<'_>| -> Result<_, EngineError> {
-            let mut dead = Vec::new();
-            let keys = match of {
-                Some(owner) => keys_of(view, KEYS, &[owner])?,
-                None => rows::keys(view)?,
-            };
-            for (id, key) in keys {
+        let owners = of.map(|owner| BTreeSet::from([owner]));
+        let find = |view: &IdentityView<'_>, window: &ListWindow| {
+            let (page, mut items) = (key_rows(view, KEYS, owners.as_ref(), window)?, Vec::new());
+            for (id, key) in page.items {
                 if rows::owner_of(view, &key)?.is_none() {
-                    dead.push((id, key));
+                    items.push((id, key));
                 }
             }
-            Ok(dead)
-        };
-        for (id, key) in self.kv.identities(find).await? {
-            self.change(&|view| {
-                let change = if rows::key_of(view, &id)?.as_ref() == Some(&key) {
-                    IdentityChange::Delete(rows::access_key(&id))
-                } else {
-                    IdentityChange::Nothing
-                };
-                Ok(Ok((change, ())))
+            Ok(DirectoryPage {
+                items,
+                next: page.next,
             })
-            .await?;
+        };
+        let mut reader = TableReader::unlimited(&self.kv);
+        while let Some(dead) = reader.read(&find).await? {
+            for (id, key) in dead {
+                self.change(&|view| {
+                    let change = if rows::key_of(view, &id)?.as_ref() == Some(&key) {
+                        IdentityChange::Delete(rows::access_key(&id))
+                    } else {
+                        IdentityChange::Nothing
+                    };
+                    Ok(Ok((change, ())))
+                })
+                .await?;
+            }
         }
         Ok(())
     }
