@@ -160,6 +160,8 @@ def sites(call: Store) -> None:
     call("resync", "POST replication/settings/resync")
     call("dismissFailures", "POST replication/settings/dismiss")
     call("DeleteBucketReplication", "DELETE /settings?replication", status=204)
+    call("addReplication", "PUT buckets/settings/replication?site=away&destination=data")
+    call("removeReplication", "DELETE buckets/settings/replication?site=away&destination=data")
     call("deleteSite", "DELETE sites/away")
 
 
@@ -199,6 +201,8 @@ def identities(call: Store) -> None:
     call("changeGroup", "POST groups/new/enable")
     for kind in "user", "group":
         call(f"changePolicy of a {kind}", f"POST policies/new/attach?{kind}=new")
+    call("grantBucket", "PUT buckets/data/access?user=new&level=read-only")
+    call("revokeBucket", "DELETE buckets/data/access?user=new")
     call("explain", "GET explain?user=new&action=s3:PutObject&resource=data/a")
     call("createAccessKey", "POST access-keys", {"user": "new", "access_key": "new-key", "secret_key": TENANT[1]})
     call("createAccessKey for oneself", "POST access-keys", {}, user=("new-key", TENANT[1]))
@@ -251,7 +255,7 @@ def listings_of_everything(call: Store) -> None:
 def status(call: Store) -> None:
     for name, url in {"live": "/livez", "ready": "/readyz", "healthLive": "/health/live", "healthReady": "/health/ready", "openapi": "openapi.json"}.items():
         call(name, f"GET {url}")
-    for name in "status", "traffic", "cluster", "clock", "drives", "erasure":
+    for name in "status", "summary", "traffic", "cluster", "clock", "drives", "erasure":
         call(name, f"GET {name}")
     call("", "PUT /data/status", "value")
     call("status after a write", "GET status")
@@ -302,6 +306,8 @@ def backups(call: Store) -> None:
     # `Read` of backup.proto: from node 1, the first row of the directory.
     call("readBackup", f"POST backups/{backup}/read", bytes.fromhex("1001 1a03020001 2203020002"))
     call("endBackup", f"DELETE backups/{backup}", status=204)
+    call("reportBackup", "POST backup-history", b'{"destination": "/a", "event": {"kind": "failed"}}')
+    call("backupHistory", "GET backup-history")
 
 
 @cache

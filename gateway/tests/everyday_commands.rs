@@ -314,3 +314,64 @@ fn download_to_dev_stdout_adds_only_the_data_to_the_output() {
     }
     assert_eq!(fs::read_to_string(&log).unwrap(), "data".repeat(3));
 }
+
+#[test]
+fn bucket_in_place_of_a_key_gets_the_right_command() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start(dir, &[]);
+    let notes = |args: &[&str]| text(&minikv(dir, args).output().unwrap().stderr);
+    assert!(notes(&["ls"]).contains("minikv bucket ls"));
+    // Before and after the default bucket exists.
+    for _ in 0..2 {
+        for command in ["rm", "get", "stat", "share", "ls", "range"] {
+            let note = notes(&[command, "demo"]);
+            assert!(note.contains(&format!("minikv {command} demo/")), "{note}");
+            assert!(!notes(&[command, "none"]).contains("bucket does not"));
+        }
+        cli(dir, "put a /dev/null");
+    }
+    rejected(dir, "rm s3://demo", "minikv bucket delete demo");
+}
+
+#[test]
+fn link_is_signed_for_the_public_url() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start_node(dir, &["--s3-url", "https://S3.example.org:443/"]);
+    cli(dir, "put demo/a /dev/null");
+    for (flags, host) in [
+        ("", "s3.example.org"),
+        (" --url https://nas:8443", "nas:8443"),
+    ] {
+        let link = cli(dir, &format!("share demo/a{flags}"));
+        let path = link
+            .trim()
+            .strip_prefix(&format!("https://{host}"))
+            .unwrap();
+        assert_eq!(http(&server.s3, "GET", path, &[("host", host)], b"").0, 200);
+    }
+}
+
+#[test]
+fn apply_reads_every_format_and_encoding_from_standard_input() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start_node(dir, &[]);
+    for state in [
+        "[[buckets]]\r\nname = “photos”",
+        r#"{"buckets": [{"name": "photos"}]}"#,
+    ] {
+        let marked = format!("\u{feff}{state}");
+        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [state.as_bytes(), marked.as_bytes(), &wide] {
+            fs::write(dir.join("state"), bytes).unwrap();
+            let input = fs::File::open(dir.join("state")).unwrap();
+            let done = minikv(dir, &["apply", "-", "--dry-run"])
+                .stdin(input)
+                .output()
+                .unwrap();
+            assert!(text(&done.stdout).contains("1 to create"), "{done:?}");
+        }
+    }
+}

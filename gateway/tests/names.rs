@@ -216,6 +216,7 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("GET", "/admin/v1/buckets"),
         ("GET", "/admin/v1/whoami"),
         ("GET", "/admin/v1/traffic"),
+        ("GET", "/admin/v1/summary"),
         (
             "GET",
             "/admin/v1/buckets/demo/snapshot?at=2020-01-01T00:00:00Z",
@@ -227,6 +228,11 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("DELETE", "/admin/v1/buckets/none"),
         ("GET", "/admin/v1/buckets/demo/compression"),
         ("PUT", "/admin/v1/buckets/demo/compression?to=zstd"),
+        (
+            "PUT",
+            "/admin/v1/buckets/demo/access?user=alice&level=read-only",
+        ),
+        ("DELETE", "/admin/v1/buckets/demo/replication?site=away"),
         ("GET", "/admin/v1/targets"),
         ("DELETE", "/admin/v1/targets/hooks"),
         ("POST", "/admin/v1/targets/hooks/test"),
@@ -330,8 +336,15 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
             let one = format!("{path}/{}", begun["id"].as_str().unwrap());
             assert_eq!(signed(server, dir, "DELETE", &one).0, 204);
         }
-        if ["/admin/v1/openapi.json", "/admin/v1/traffic"].contains(&path) {
-            // The test `admin` compares the document with the responses. Samples depend on the uptime.
+        if [
+            "/admin/v1/openapi.json",
+            "/admin/v1/traffic",
+            "/admin/v1/summary",
+        ]
+        .contains(&path)
+        {
+            // The test `admin` compares the document with the responses. Samples depend on the uptime,
+            // and problems on the free space.
             continue;
         }
         if path == "/admin/v1/status" {

@@ -43,6 +43,8 @@ fn generated_code_matches_the_proto_files() {
     prost_build::Config::new()
         .bytes(["."])
         .btree_map([".minikv.snapshot"])
+        .type_attribute(".minikv.kv.v1.WatchValuesResponse", "#[non_exhaustive]")
+        .type_attribute(".minikv.kv.v1.ValueEvent", "#[non_exhaustive]")
         .out_dir(made)
         .compile_fds(descriptors)
         .unwrap();

@@ -86,11 +86,23 @@ def long_values_need_a_client_that_takes_them():
         assert KeyValueStub(wide).Get(kv.GetRequest(key=name), metadata=key).value == value
 
 
+def watch_has_values_and_get_has_the_remaining_ttl():
+    name = f"{BUCKET}/grpcio/lease"
+    after = store.Range(kv.RangeRequest(bucket=BUCKET), metadata=key).watch
+    store.Put(kv.PutRequest(key=name, value=b"mine", ttl_ms=600_000), metadata=key)
+    pages = store.WatchValues(kv.WatchRequest(bucket=BUCKET, prefix="grpcio/lease", after=after), metadata=key, timeout=60)
+    assert next(event for page in pages for event in page.events).value == b"mine"
+    pages.cancel()
+    _, call = store.Get.with_call(kv.GetRequest(key=name), metadata=key)
+    assert 0 < int(dict(call.initial_metadata())["minikv-ttl-ms"]) <= 600_000
+
+
 recording.run(
     "grpcio",
     grpc.__version__,
     [
         any_bytes_come_back,
+        watch_has_values_and_get_has_the_remaining_ttl,
         a_missing_key_is_not_found,
         several_keys_are_written_together_or_not_at_all,
         long_values_need_a_client_that_takes_them,

@@ -131,15 +131,24 @@ fn restart_resets_every_ttl() {
         let disk = sim_tests::disk(2);
         let node = Node::start(disk.env(), sim_tests::options()).await.unwrap();
         let bucket = make_bucket(&node.kv(), "locks").await;
-        lock(&node.kv(), &bucket, "lock", 10 * SECOND)
+        let mine = lock(&node.kv(), &bucket, "lock", 10 * SECOND)
             .await
             .unwrap();
+        let remaining = async |kv: Kv| {
+            kv.remaining_ttl(&bucket, name("lock"), mine)
+                .await
+                .unwrap()
+                .unwrap()
+        };
         clock::sleep(8 * SECOND).await;
+        assert!((SECOND..=2 * SECOND).contains(&remaining(node.kv()).await));
         node.shutdown(5 * SECOND).await;
         drop(node);
         let started = clock::now();
         let node = Node::start(disk.env(), sim_tests::options()).await.unwrap();
+        assert!(remaining(node.kv()).await > 8 * SECOND);
         let took = gone_after(&node.kv(), &bucket, "lock", started).await;
+        assert_eq!(remaining(node.kv()).await, Duration::ZERO);
         assert!(took >= 10 * SECOND && took < 12 * SECOND, "{took:?}");
         node.shutdown(5 * SECOND).await;
     });

@@ -34,6 +34,8 @@ use super::{conditions, keys};
 
 /// The maximum TTL: 100 years.
 const MAX_TTL_MS: u64 = 100 * 365 * 86_400_000;
+/// The longest TTL that a leader measures with its monotonic clock.
+pub const LONGEST_COUNTED_MS: u64 = 86_400_000;
 /// Maximum number of timers in one entry.
 pub const MAX_TIMED_OUT: usize = 64;
 /// Once an entry exceeds this many engine operations, its remaining timers are left for the next

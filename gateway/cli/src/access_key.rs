@@ -120,7 +120,7 @@ pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
         } => {
             let policy = match &policy {
                 Some(path) => {
-                    let bytes = super::policy::read(path)?;
+                    let bytes = super::value_file::read_bytes(path)?;
                     let text = text::read(&bytes, Syntax::Json);
                     let text =
                         text.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;

@@ -6,6 +6,7 @@ use clap::Args;
 use http::Method;
 use minikv_admin::http::declared::{AppliedChanges, MAX_BYTES, PATH};
 use minikv_model::config::Environment;
+use minikv_model::object::text::Syntax;
 use minikv_service::declared::{DeclaredState, file};
 use minikv_service::ops::apply::{AppliedChange, ApplyOptions, ExistingItems, FieldChange};
 use serde_json::{Value, json};
@@ -15,6 +16,7 @@ use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::output::{Output, visible};
+use super::value_file;
 
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
@@ -27,7 +29,7 @@ Examples:
   minikv apply state.toml --dry-run
   minikv apply state.toml")]
 pub struct ApplyArgs {
-    /// TOML or JSON file with tenants, buckets, policies, groups, users, access keys and targets
+    /// TOML or JSON file with tenants, buckets, policies, groups, users, access keys and targets; use `-` for standard input
     #[arg(value_name = "FILE", required_unless_present = "export")]
     file: Option<PathBuf>,
     /// Show the changes without making them
@@ -44,7 +46,11 @@ pub async fn run(args: ApplyArgs, output: Output) -> Result<(), Failure> {
     let environment = Environment::of_process();
     let state = args
         .file
-        .map(|path| file::read(&path, &environment))
+        .map(|path| {
+            let text =
+                value_file::read_text(&path, Syntax::Toml).map_err(|failure| failure.what)?;
+            file::from_text(&text, value_file::name(&path), &environment)
+        })
         .transpose();
     let state = state.map_err(|why| Failure::new(Exit::Usage, why))?;
     let target = ServerConnection::find(&args.target, &environment, Prefer::Environment)?;

@@ -285,7 +285,10 @@ pub(super) fn line(record: &Value) -> String {
         at("/requestParameters/key"),
     ) {
         (Some(bucket), Some(key)) => format!("{bucket}/{key}"),
-        (Some(bucket), None) => bucket.to_owned(),
+        (Some(bucket), None) => match affected(record) {
+            Some(names) => format!("{bucket} {names}"),
+            None => bucket.to_owned(),
+        },
         _ => match record.pointer("/requestParameters/count") {
             Some(count) => count.to_string(),
             None => affected(record)

@@ -14,7 +14,7 @@ use super::connection::{ConnectionArgs, Prefer, ServerConnection, strip_scheme};
 use super::exit::{Exit, Failure};
 use super::ls::to_the_second;
 use super::output::Output;
-use super::{rewind, versioning};
+use super::{bucket_grant, rewind, versioning};
 
 #[derive(Args, Debug)]
 pub struct BucketArgs {
@@ -39,6 +39,11 @@ enum BucketCommand {
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
+    /// Give a user or group access to a bucket
+    Grant(bucket_grant::GrantArgs),
+    /// Revoke the access that `bucket grant` gave
+    #[command(after_help = "Examples:\n  minikv bucket revoke photos --user alice")]
+    Revoke(bucket_grant::GranteeArgs),
     /// Show or set the compression of new objects in a bucket
     #[command(
         after_help = "Compression is transparent to clients: sizes, ETags and ranges refer to the uncompressed data. Existing objects are not changed.\n\nExamples:\n  minikv bucket compression logs zstd\n  minikv bucket compression logs"
@@ -79,6 +84,8 @@ pub async fn run(args: BucketArgs, output: Output) -> Result<(), Failure> {
         BucketCommand::Compression { name, set, target } => {
             return compression(&name, set, &target, output).await;
         }
+        BucketCommand::Grant(args) => return bucket_grant::grant(args, output).await,
+        BucketCommand::Revoke(args) => return bucket_grant::set(args, None, output).await,
         BucketCommand::Versioning(args) => return versioning::run(*args, output).await,
         BucketCommand::Rewind(args) => return rewind::run(*args, output).await,
         BucketCommand::Create { name, target } => (Method::PUT, name, target, "created"),

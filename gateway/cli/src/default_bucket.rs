@@ -4,11 +4,13 @@
 
 use http::Method;
 use minikv_admin::http::kv::default_bucket::{DefaultBucket, PATH};
-use minikv_model::object::name::KV_BUCKET;
+use minikv_model::object::name::{KV_BUCKET, check_bucket_name};
 
+use super::client::endpoint::Port;
 use super::client::{CliClient, ClientCall};
 use super::connection::{object_name, split_bucket};
 use super::exit::{Exit, Failure};
+use super::output::Output;
 
 /// A key or prefix with its bucket.
 pub struct Resolved {
@@ -25,9 +27,75 @@ impl Resolved {
             && failure.code.as_deref() == Some("NoSuchBucket")
     }
 
-    /// Points to bucket `kv` when a bare key was not found in another default bucket.
-    pub fn explain(&self, failure: Failure) -> Failure {
-        if !self.is_bare || self.bucket == KV_BUCKET || failure.exit != Exit::NotFound {
+    /// Whether the name is bare, and also that of a bucket which the caller can list.
+    pub async fn is_bucket(&self, client: &CliClient, port: Port) -> bool {
+        self.is_bare && is_bucket(client, port, &self.key).await
+    }
+
+    pub fn not_a_key(&self) -> String {
+        format!(
+            "{} is a bucket, but a name without a slash refers to keys in bucket {}",
+            self.key, self.bucket
+        )
+    }
+
+    /// For a command that takes a prefix.
+    pub async fn hint_if_bucket(
+        &self,
+        client: &CliClient,
+        port: Port,
+        command: &str,
+        output: Output,
+    ) {
+        if self.is_bucket(client, port).await {
+            output.hint(
+                &self.not_a_key(),
+                &format!("minikv {command} {}/", self.key),
+            );
+        }
+    }
+
+    /// Says where a listing without results has looked.
+    pub async fn hint_for_listing(
+        &self,
+        client: &CliClient,
+        port: Port,
+        command: &str,
+        output: Output,
+    ) {
+        if self.is_bare && self.key.is_empty() {
+            output.hint(
+                &format!("nothing to list in your default bucket, {}", self.bucket),
+                &format!("minikv bucket ls, and then minikv {command} BUCKET/"),
+            );
+        }
+        self.hint_if_bucket(client, port, command, output).await;
+    }
+
+    /// Explains why a bare key was not found. The server's message is about a bucket that the user
+    /// did not name.
+    pub async fn explain(
+        &self,
+        client: &CliClient,
+        command: &str,
+        mut failure: Failure,
+    ) -> Failure {
+        if matches!(failure.exit, Exit::NotFound | Exit::Denied)
+            && self.is_bucket(client, Port::S3).await
+        {
+            failure.what = match failure.exit {
+                Exit::Denied => format!("{}; {}", failure.what, self.not_a_key()),
+                _ => self.not_a_key(),
+            };
+            return failure.fix(instead_of_bucket(command, &self.key));
+        }
+        if !self.is_bare || failure.exit != Exit::NotFound {
+            return failure;
+        }
+        if self.is_not_created_yet(&failure) {
+            failure.what = format!("{}/{} does not exist", self.bucket, self.key);
+        }
+        if self.bucket == KV_BUCKET {
             return failure;
         }
         failure.fix(format!(
@@ -35,6 +103,47 @@ impl Resolved {
             self.bucket, self.key
         ))
     }
+}
+
+/// Only for hints, so any failure counts as no.
+pub async fn is_bucket(client: &CliClient, port: Port, name: &str) -> bool {
+    let call = match port {
+        Port::S3 => ClientCall::new(Method::HEAD).bucket(name),
+        Port::Http => ClientCall::key_value(Method::GET, name).query("limit", "1"),
+    };
+    check_bucket_name(name).is_ok() && client.send(call.once()).await.is_ok()
+}
+
+pub fn found_nothing(listed: &Result<u64, Failure>) -> bool {
+    match listed {
+        Ok(count) => *count == 0,
+        Err(failure) => failure.code.as_deref() == Some("AccessDenied"),
+    }
+}
+
+/// What to run instead of an object command that was given a bucket.
+pub fn instead_of_bucket(command: &str, bucket: &str) -> String {
+    let other = match command {
+        "rm" => format!(
+            "rm -r {bucket}/ deletes all objects, and minikv bucket delete {bucket} the bucket"
+        ),
+        "get" => format!("cp -r s3://{bucket} DIRECTORY downloads all objects"),
+        "put" => format!("cp FILE s3://{bucket}/ uses the file's name"),
+        _ => format!("ls {bucket}/ lists the objects"),
+    };
+    format!("minikv {command} {bucket}/KEY; minikv {other}")
+}
+
+/// Rejects a name without a key.
+pub fn check_object(command: &str, text: &str) -> Result<(), Failure> {
+    object_name(text)
+        .map(drop)
+        .map_err(|failure| match split_bucket(text) {
+            Some((bucket, "")) if !bucket.is_empty() => {
+                failure.fix(instead_of_bucket(command, bucket))
+            }
+            _ => failure,
+        })
 }
 
 fn call(method: Method) -> ClientCall {

@@ -8,12 +8,13 @@ use http::Method;
 use minikv_service::outbound::xml::escaped;
 use serde_json::json;
 
+use super::client::endpoint::Port;
 use super::client::{CliClient, ClientCall};
-use super::connection::{ConnectionArgs, object_name, split_bucket};
+use super::connection::{ConnectionArgs, split_bucket};
 use super::exit::{Exit, Failure};
 use super::object_listing::{self, ObjectEntry, as_folder};
 use super::output::{Output, visible};
-use super::{confirm, default_bucket};
+use super::{condition, confirm, default_bucket};
 
 const PARALLEL_PAGES: usize = 4;
 /// Keeps a request within the server's limit, even if every character of a key must be escaped.
@@ -29,8 +30,8 @@ In a versioned bucket, deleting adds a delete marker and keeps the older version
 pub struct DeleteArgs {
     /// BUCKET/KEY, or a bare KEY in your default bucket (usually kv). With -r: BUCKET/FOLDER, or BUCKET/ for all objects
     object: String,
-    /// Delete only if the object has this ETag; otherwise exit with code 5
-    #[arg(long, value_name = "ETAG", conflicts_with_all = ["recursive", "dry_run"])]
+    /// Delete only if the object has this ETag or revision; otherwise exit with code 5
+    #[arg(long, value_name = "ETAG", value_parser = condition::parse, conflicts_with_all = ["recursive", "dry_run"])]
     if_match: Option<String>,
     /// Delete all objects in a folder
     #[arg(short, long)]
@@ -49,11 +50,21 @@ pub async fn run(args: DeleteArgs, output: Output) -> Result<(), Failure> {
     if args.recursive {
         return delete_folder(&args, output).await;
     }
-    object_name(&args.object)?;
-    let client = CliClient::new(args.target.connection()?)?;
+    default_bucket::check_object("rm", &args.object)?;
+    let has_revision = args.if_match.as_deref().is_some_and(condition::is_revision);
+    let connect = if has_revision {
+        CliClient::admin
+    } else {
+        CliClient::new
+    };
+    let client = connect(args.target.connection()?)?;
     let name = default_bucket::prefix(&client, &args.object).await?;
     let (bucket, key) = (&name.bucket, &name.key);
-    let call = ClientCall::new(Method::DELETE).bucket(bucket).key(key);
+    let call = if has_revision {
+        ClientCall::key_value(Method::DELETE, bucket).key(key)
+    } else {
+        ClientCall::new(Method::DELETE).bucket(bucket).key(key)
+    };
     // S3 reports a missing object only to a conditional request.
     let call = match args.if_match.as_deref() {
         None => call.header("if-match", "*"),
@@ -73,10 +84,16 @@ pub async fn run(args: DeleteArgs, output: Output) -> Result<(), Failure> {
                     "a folder's contents are deleted only with -r",
                     "minikv rm -r BUCKET/FOLDER/",
                 );
+            } else if name.is_bucket(&client, Port::S3).await {
+                output.hint(
+                    &name.not_a_key(),
+                    &default_bucket::instead_of_bucket("rm", key),
+                );
             }
             (false, format!("{bucket}/{key} does not exist"))
         }
-        Err(failure) => return Err(name.explain(failure)),
+        Err(failure) if has_revision => return Err(failure),
+        Err(failure) => return Err(name.explain(&client, "rm", failure).await),
     };
     output.answer(
         || text,

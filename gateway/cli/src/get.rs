@@ -18,7 +18,7 @@ use indicatif::ProgressBar;
 use minikv_model::config::Environment;
 
 use super::client::{CliClient, ClientCall};
-use super::connection::{ConnectionArgs, Prefer, ServerConnection, object_name};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::default_bucket;
 use super::exit::{Exit, Failure};
 use super::interrupt;
@@ -47,7 +47,7 @@ pub struct GetArgs {
 }
 
 pub async fn run(args: GetArgs, output: Output) -> Result<(), Failure> {
-    object_name(&args.object)?;
+    default_bucket::check_object("get", &args.object)?;
     let file = args
         .file
         .as_deref()
@@ -70,10 +70,10 @@ pub async fn run(args: GetArgs, output: Output) -> Result<(), Failure> {
     if let Some(range) = &args.range {
         call = call.header("range", format!("bytes={range}"));
     }
-    let response = client.open(call).await;
-    let (parts, body) = response
-        .map_err(|failure| name.explain(failure))?
-        .into_parts();
+    let (parts, body) = match client.open(call).await {
+        Ok(response) => response.into_parts(),
+        Err(failure) => return Err(name.explain(&client, "get", failure).await),
+    };
     let Some(path) = file else {
         copy(
             &client,

@@ -26,11 +26,14 @@ mod apply;
 mod audit;
 mod backup;
 mod bucket;
+mod bucket_grant;
 mod client_config;
 mod clock;
 mod cluster;
+mod cluster_scale_down;
 mod cluster_status;
 mod completion;
+mod condition;
 mod config;
 mod confirm;
 mod copy;
@@ -191,7 +194,7 @@ enum Command {
     Target(notify_target::NotifyTargetArgs),
     /// Manage remote sites for bucket replication
     Site(site::SiteArgs),
-    /// Show bucket replication status and resync missing objects
+    /// Replicate buckets to other sites, and show the progress
     Replication(replication::ReplicationArgs),
     /// Copy buckets from another S3 store, such as MinIO
     Import(Box<import::ImportArgs>),

@@ -5,6 +5,7 @@ use http::Method;
 use minikv_model::config::Environment;
 use minikv_service::outbound::xml::{Element, url_decoded};
 
+use super::client::endpoint::Port;
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::default_bucket::{self, Resolved};
@@ -21,7 +22,9 @@ Examples:
   # List the next level under a prefix
   minikv ls photos/2026/
   # List every object, one JSON object per line
-  minikv ls -r photos/ --json")]
+  minikv ls -r photos/ --json
+
+To list buckets, run `minikv bucket ls`.")]
 pub struct LsArgs {
     /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in your default bucket (usually kv)
     path: Option<String>,
@@ -40,14 +43,16 @@ pub async fn run(args: LsArgs, output: Output) -> Result<(), Failure> {
     )?)?;
     let path = args.path.as_deref().unwrap_or_default();
     let name = default_bucket::prefix(&client, path).await?;
-    let lines = objects(&client, &name, args.recursive, output).await?;
-    if lines == 0 && name.is_bare && !name.key.is_empty() {
+    let listed = objects(&client, &name, args.recursive, output).await;
+    if listed == Ok(0) && name.is_bare && !name.key.is_empty() {
         let (bucket, path) = (&name.bucket, &name.key);
         note(format!(
             "nothing in bucket {bucket} begins with `{path}`; to list a bucket, write `minikv ls {path}/`"
         ));
+    } else if default_bucket::found_nothing(&listed) {
+        name.hint_for_listing(&client, Port::S3, "ls", output).await;
     }
-    Ok(())
+    listed.map(drop)
 }
 
 async fn objects(

@@ -1,8 +1,7 @@
 //! `minikv policy`: manages user permissions.
 
-use std::io::Read;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
@@ -20,6 +19,7 @@ use super::cluster::ask;
 use super::exit::Failure;
 use super::identity::{TenantScopeArgs, print};
 use super::output::Output;
+use super::value_file::read_bytes;
 
 #[derive(Args, Debug)]
 pub struct PolicyArgs {
@@ -118,17 +118,6 @@ struct Explain {
     place: TenantScopeArgs,
 }
 
-/// Reads a file, or standard input if the path is `-`.
-pub fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
-    let read = match path.as_os_str() == "-" {
-        true => std::io::stdin().read_to_end(&mut bytes).map(drop),
-        false => std::fs::read(path).map(|read| bytes = read),
-    };
-    read.map_err(|cause| Failure::io(format!("cannot read {}", path.display()), &cause))?;
-    Ok(bytes)
-}
-
 pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
     match args.what {
         PolicyCommand::Put {
@@ -137,7 +126,7 @@ pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
             dialect,
             place,
         } => {
-            let text = Bytes::from(read(&file)?);
+            let text = Bytes::from(read_bytes(&file)?);
             let mut call = place.call(Method::PUT, &["policies", &name]);
             if let Some(dialect) = &dialect {
                 call = call.query("dialect", dialect);

@@ -11,17 +11,17 @@ use std::sync::Arc;
 
 use clap::Args;
 use futures::FutureExt;
-use http::Method;
 use minikv_service::kv::parse_ttl;
 
-use super::client::{CliClient, ClientCall};
-use super::connection::{ConnectionArgs, object_name};
-use super::default_bucket;
+use super::client::CliClient;
+use super::client::endpoint::Port;
+use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::interrupt::with_cleanup;
 use super::multipart::OpenUploads;
 use super::output::Output;
 use super::upload::{DEFAULT_TYPE, ObjectUpload};
+use super::{condition, default_bucket};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -44,11 +44,11 @@ pub struct PutArgs {
     /// Store only if the key does not exist; otherwise exit with code 5
     #[arg(long, conflicts_with = "if_match")]
     no_overwrite: bool,
-    /// Store only if the object has this ETag; otherwise exit with code 5
-    #[arg(long, value_name = "ETAG")]
+    /// Store only if the object has this ETag or revision; otherwise exit with code 5
+    #[arg(long, value_name = "ETAG", value_parser = condition::parse)]
     if_match: Option<String>,
     /// Delete the object after this time, such as 30s, 5m, 12h or 7d
-    #[arg(long, value_name = "TIME", conflicts_with = "if_match", value_parser = time_to_live)]
+    #[arg(long, value_name = "TIME", value_parser = time_to_live)]
     ttl: Option<String>,
     #[command(flatten)]
     target: ConnectionArgs,
@@ -61,16 +61,34 @@ fn time_to_live(text: &str) -> Result<String, String> {
 }
 
 pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
-    object_name(&args.object)?;
+    default_bucket::check_object("put", &args.object)?;
+    let has_revision = args.if_match.as_deref().is_some_and(condition::is_revision);
+    if args.ttl.is_some() && !has_revision && args.if_match.as_ref().is_some_and(|tag| tag != "*") {
+        return Err(Failure::new(
+            Exit::Usage,
+            "with --ttl, --if-match takes a revision, not an ETag",
+        )
+        .fix(format!("minikv stat {}", args.object)));
+    }
     let target = args.target.connection()?;
-    let lasting = match &args.ttl {
-        Some(ttl) => Some((CliClient::admin(target.clone())?, &**ttl)),
-        None => None,
-    };
+    let key_value = (has_revision || args.ttl.is_some())
+        .then(|| CliClient::admin(target.clone()))
+        .transpose()?;
     let client = Rc::new(CliClient::new(target)?);
     let uploads = OpenUploads::new(client.clone(), output);
-    let writer = lasting.as_ref().map_or(&*client, |(client, _)| client);
-    let (bucket, key) = default_bucket::for_write(writer, &args.object).await?;
+    let writer = key_value.as_ref().unwrap_or(&client);
+    let explain = async |failure: Failure| {
+        if failure.exit == Exit::Denied
+            && default_bucket::is_bucket(&client, Port::S3, &args.object).await
+        {
+            return failure.fix(default_bucket::instead_of_bucket("put", &args.object));
+        }
+        failure
+    };
+    let (bucket, key) = match default_bucket::for_write(writer, &args.object).await {
+        Ok(name) => name,
+        Err(failure) => return Err(explain(failure).await),
+    };
     let bar = output.progress_bar(0);
     let put = ObjectUpload {
         client: &client,
@@ -80,7 +98,8 @@ pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
         content_type: &args.content_type,
         no_overwrite: args.no_overwrite,
         if_match: args.if_match.as_deref(),
-        lasting,
+        key_value,
+        ttl: args.ttl.as_deref(),
         bar,
     };
 
@@ -113,12 +132,15 @@ pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
         }
         None => put.stream(std::io::stdin()).boxed_local(),
     };
-    let (size, etag) = with_cleanup(upload, uploads.abort_all()).await?;
+    let (size, etag) = match with_cleanup(upload, uploads.abort_all()).await {
+        Ok(stored) => stored,
+        Err(failure) => return Err(explain(failure).await),
+    };
     put.bar.finish_and_clear();
     let etag = etag.trim_matches('"').to_owned();
     output.answer(
         || format!("stored {bucket}/{key}, {size} bytes"),
-        || match args.ttl {
+        || match put.key_value {
             Some(_) => {
                 serde_json::json!({ "bucket": bucket, "key": key, "size": size, "revision": etag })
             }
@@ -133,8 +155,7 @@ pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
             &format!("minikv put {} FILE", args.object),
         );
     }
-    let as_bucket = ClientCall::new(Method::HEAD).bucket(&key).once();
-    if args.object == key && client.send(as_bucket).await.is_ok() {
+    if args.object == key && default_bucket::is_bucket(&client, Port::S3, &key).await {
         let name = file.and_then(Path::file_name);
         let name = name.map_or("KEY".into(), |name| name.to_string_lossy());
         let file = file.map_or("-".into(), |path| path.to_string_lossy());

@@ -6,9 +6,10 @@ use http::Method;
 use minikv_admin::http::kv::{Item, Items};
 use minikv_model::config::Environment;
 
+use super::client::endpoint::Port;
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
-use super::default_bucket;
+use super::default_bucket::{self, Resolved};
 use super::exit::Failure;
 use super::output::{Output, print, visible};
 
@@ -25,7 +26,7 @@ Examples:
   minikv range kv/jobs/ --limit 1
   minikv range photos/ --start 2026/ --end 2027/ --json
 
-Use the revision with If-Match in the key-value API (docs/kv.md).")]
+Use a revision with `minikv put --if-match`, `minikv delete --if-match` or `minikv txn`.")]
 pub struct RangeArgs {
     /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in your default bucket (usually kv)
     prefix: Option<String>,
@@ -54,15 +55,29 @@ pub async fn run(args: RangeArgs, output: Output) -> Result<(), Failure> {
     let client = CliClient::admin(target)?;
     let name = args.prefix.as_deref().unwrap_or_default();
     let resolved = default_bucket::prefix(&client, name).await?;
+    let listed = list(&client, &resolved, &args, output).await;
+    if default_bucket::found_nothing(&listed) {
+        resolved
+            .hint_for_listing(&client, Port::Http, "range", output)
+            .await;
+    }
+    listed.map(drop)
+}
+
+/// Returns the number of keys.
+async fn list(
+    client: &CliClient,
+    resolved: &Resolved,
+    args: &RangeArgs,
+    output: Output,
+) -> Result<u64, Failure> {
     let (bucket, prefix) = (&resolved.bucket, &resolved.key);
-    let mut left = args.limit.unwrap_or(u64::MAX);
+    let wanted = args.limit.unwrap_or(u64::MAX);
+    let mut left = wanted;
     let mut next: Option<String> = None;
     while left > 0 {
         let limit = left.min(PAGE.into()).to_string();
-        let mut call = ClientCall::new(Method::GET)
-            .service("minikv")
-            .path("/kv/v1")
-            .part(bucket)
+        let mut call = ClientCall::key_value(Method::GET, bucket)
             .query("prefix", prefix)
             .query("limit", &limit);
         let given = [("start", &args.start), ("end", &args.end), ("next", &next)];
@@ -75,7 +90,7 @@ pub async fn run(args: RangeArgs, output: Output) -> Result<(), Failure> {
             call = call.query("values", "1");
         }
         let page: Items = match client.send_json(call).await {
-            Err(failure) if resolved.is_not_created_yet(&failure) => return Ok(()),
+            Err(failure) if resolved.is_not_created_yet(&failure) => break,
             page => page?,
         };
         left -= page.items.len() as u64;
@@ -88,7 +103,7 @@ pub async fn run(args: RangeArgs, output: Output) -> Result<(), Failure> {
             break;
         }
     }
-    Ok(())
+    Ok(wanted - left)
 }
 
 fn line(item: &Item, output: Output) -> String {
@@ -97,13 +112,17 @@ fn line(item: &Item, output: Output) -> String {
     }
     let revision = item.revision.as_deref().unwrap_or_default();
     let size = item.size.unwrap_or_default();
-    let value = match (&item.value, &item.value64) {
-        // Escape the value so that it stays on one line and cannot affect the terminal.
-        (Some(text), _) => format!("  {}", text.escape_debug()),
-        (None, Some(_)) => "  (binary; --json shows it in base64)".to_owned(),
-        (None, None) => String::new(),
-    };
+    let value = value_column(item.value.as_deref(), item.value64.is_some());
     format!("{revision}  {size:>12}  {}{value}\n", visible(&item.key))
+}
+
+pub fn value_column(text: Option<&str>, is_binary: bool) -> String {
+    match text {
+        // Escape the value so that it stays on one line and cannot affect the terminal.
+        Some(text) => format!("  {}", text.escape_debug()),
+        None if is_binary => "  (binary; --json shows it in base64)".to_owned(),
+        None => String::new(),
+    }
 }
 
 #[cfg(test)]

@@ -1,16 +1,16 @@
-//! `minikv replication`: shows the progress of bucket replication to other stores.
+//! `minikv replication`: sets up bucket replication to other stores, and shows its progress.
 
 use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::http::replication::{Begun, Dismissed, Links};
-use minikv_service::ops::replication::{LinkLine, Resync};
+use minikv_service::ops::replication::{LinkLine, ReplicationChange, Resync};
 use serde_json::json;
 
 use super::client::ClientCall;
 use super::client::pages::read_list;
 use super::cluster::ask;
 use super::connection::ConnectionArgs;
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 use super::identity::print;
 use super::ls::to_the_second;
 use super::output::Output;
@@ -23,6 +23,16 @@ pub struct ReplicationArgs {
 
 #[derive(Debug, Subcommand)]
 enum ReplicationCommand {
+    /// Replicate a bucket's existing objects, new versions and delete markers to a site
+    #[command(
+        after_help = "Examples:\n  minikv replication add photos --to away\n  minikv replication add photos --to away:archive --prefix 2026/\n\nDefine the site first, with `minikv site add`. This command enables versioning, keeps the bucket's other rules, and can be repeated. With the root key, it also creates the destination and enables its versioning."
+    )]
+    Add(RuleArgs),
+    /// Stop replicating a bucket to a destination, which keeps its objects
+    #[command(
+        after_help = "Examples:\n  minikv replication remove photos --to away\n\nChanges that are still waiting are not sent."
+    )]
+    Remove(RuleArgs),
     /// Show replication destinations, the backlog and its age, and failures with their causes
     #[command(
         after_help = "Examples:\n  minikv replication status\n  minikv replication status --json | jq .failures"
@@ -54,10 +64,95 @@ enum ReplicationCommand {
     },
 }
 
+#[derive(Args, Debug)]
+struct RuleArgs {
+    /// Bucket name
+    #[arg(value_parser = super::bucket::bucket_name)]
+    bucket: String,
+    /// A site from `minikv site ls`, and the bucket there if its name differs
+    #[arg(long, value_name = "SITE[:BUCKET]")]
+    to: String,
+    /// Key prefix of the rule
+    #[arg(long)]
+    prefix: Option<String>,
+    #[command(flatten)]
+    target: Box<ConnectionArgs>,
+}
+
+impl RuleArgs {
+    /// Returns what changed, and the destination as `SITE:BUCKET`.
+    async fn send(&self, method: Method) -> Result<(ReplicationChange, String), Failure> {
+        if self.to.contains("://") {
+            return Err(
+                Failure::new(Exit::Usage, "--to takes the name of a site, not a URL").fix(
+                    "minikv site add NAME --endpoint URL --access-key KEY --secret-key-file FILE",
+                ),
+            );
+        }
+        let (site, destination) = self
+            .to
+            .split_once([':', '/'])
+            .unwrap_or((&self.to, &self.bucket));
+        let mut call = ClientCall::new(method)
+            .path("/admin/v1/buckets")
+            .part(&self.bucket)
+            .part("replication")
+            .query("site", site)
+            .query("destination", destination);
+        if let Some(prefix) = &self.prefix {
+            call = call.query("prefix", prefix);
+        }
+        Ok((
+            ask(&self.target, call).await?,
+            format!("{site}:{destination}"),
+        ))
+    }
+}
+
+async fn add(args: &RuleArgs, output: Output) -> Result<(), Failure> {
+    let (done, to) = args.send(Method::PUT).await?;
+    let (bucket, prefix) = (&args.bucket, args.prefix.as_deref().unwrap_or_default());
+    let steps = [
+        (done.created_destination, format!("created {to}\n")),
+        (
+            done.enabled_destination_versioning,
+            format!("enabled versioning on {to}\n"),
+        ),
+        (
+            done.enabled_versioning,
+            format!("enabled versioning on {bucket}\n"),
+        ),
+    ];
+    let steps: String = steps
+        .into_iter()
+        .filter_map(|(is_done, line)| is_done.then_some(line))
+        .collect();
+    let result = if done.rules == 0 {
+        "an existing rule already replicates"
+    } else {
+        "replicating"
+    };
+    output.answer(
+        || format!("{steps}{result} {bucket}/{prefix} to {to}; see `minikv replication status`"),
+        || json!(done),
+    )
+}
+
 const PATH: &str = "/admin/v1/replication";
 
 pub async fn run(args: ReplicationArgs, output: Output) -> Result<(), Failure> {
     match args.what {
+        ReplicationCommand::Add(args) => add(&args, output).await,
+        ReplicationCommand::Remove(args) => {
+            let (done, to) = args.send(Method::DELETE).await?;
+            if done.rules == 0 {
+                output.hint(
+                    &format!("{} has no such rule for {to}", args.bucket),
+                    "use a destination from minikv replication status",
+                );
+            }
+            output.answer(|| format!("rules removed: {}", done.rules), || json!(done))
+        }
         ReplicationCommand::Status { target } => {
             let Links { replication } =
                 read_list(&target, ClientCall::new(Method::GET).path(PATH)).await?;

@@ -1,14 +1,17 @@
 //! `minikv share`: prints a presigned URL for an object.
 
 use std::error::Error;
+use std::net::IpAddr;
 
 use clap::Args;
 use http::header::HOST;
 use http::{HeaderMap, Method};
 use minikv_model::auth::signature_v4::{MAX_EXPIRES, Signer};
 use minikv_model::object::{dates, span};
+use minikv_service::kv::headers::S3_URL;
 use serde_json::json;
 
+use super::client::endpoint::Endpoint;
 use super::client::{CliClient, ClientCall};
 use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
@@ -19,16 +22,19 @@ use super::{audit, stat};
 #[command(after_help = "\
 Examples:
   minikv share photos/2026/a.jpg
-  minikv share photos/2026/a.jpg --expires 7d --endpoint https://s3.example.org
+  minikv share photos/2026/a.jpg --expires 7d --url https://s3.example.org
 
-Anyone with the link can download the object, until the link expires or your access key stops working. The link uses the address that \
-this command connects to.")]
+Anyone with the link can download the object, until the link expires or your access key stops working. The link uses the first of: --url, \
+an --endpoint on another host, the server's s3-url, and the address that this command connects to.")]
 pub struct ShareArgs {
     /// BUCKET/KEY, or a bare KEY in your default bucket (usually kv)
     object: String,
     /// How long the link works, up to 7d
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = lifetime)]
     expires: u64,
+    /// Address at which the recipient reaches the S3 port
+    #[arg(long, value_name = "URL")]
+    url: Option<String>,
     #[command(flatten)]
     target: ConnectionArgs,
 }
@@ -40,10 +46,34 @@ fn lifetime(text: &str) -> Result<u64, &'static str> {
         .ok_or("expected a time from 1s to 7d, such as 30m")
 }
 
+fn is_local(endpoint: &Endpoint) -> bool {
+    match endpoint.host().parse::<IpAddr>() {
+        Ok(address) => address.is_loopback() || address.is_unspecified(),
+        Err(_) => endpoint.host().eq_ignore_ascii_case("localhost"),
+    }
+}
+
 pub async fn run(args: ShareArgs, output: Output) -> Result<(), Failure> {
     let connection = args.target.connection()?;
     let client = CliClient::new(connection.clone())?;
-    let (name, _) = stat::head(&client, &args.object, None).await?;
+    let (name, headers) = stat::head(&client, "share", &args.object, None).await?;
+    let is_chosen = args.target.endpoint.is_some() && !is_local(&connection.s3);
+    let configured = headers
+        .get(S3_URL)
+        .and_then(|url| url.to_str().ok())
+        .filter(|_| !is_chosen);
+    let public = args.url.as_deref().or(configured);
+    let address: Endpoint = match public {
+        // Browsers send the host in lowercase, and the signature covers it.
+        Some(url) => url.to_ascii_lowercase().parse()?,
+        None => connection.s3.clone(),
+    };
+    if public.is_none() && is_local(&address) && !output.json {
+        output.hint(
+            "the link works only on this machine",
+            "set s3-url on the server, or pass --url",
+        );
+    }
     let (bucket, _) = client
         .send(ClientCall::new(Method::HEAD).bucket(&name.bucket))
         .await
@@ -67,7 +97,7 @@ pub async fn run(args: ShareArgs, output: Output) -> Result<(), Failure> {
         service: "s3",
     };
     let sign = || -> Result<String, Box<dyn Error>> {
-        let headers = HeaderMap::from_iter([(HOST, connection.s3.authority().parse()?)]);
+        let headers = HeaderMap::from_iter([(HOST, address.authority().parse()?)]);
         Ok(signer.presign(
             &Method::GET,
             &call.uri().parse()?,
@@ -78,7 +108,7 @@ pub async fn run(args: ShareArgs, output: Output) -> Result<(), Failure> {
     };
     let path = sign()
         .map_err(|cause| Failure::new(Exit::Failure, format!("cannot sign the link: {cause}")))?;
-    let url = format!("{}{path}", connection.s3);
+    let url = format!("{address}{path}");
     output.answer(
         || url.clone(),
         || json!({ "url": url, "expires": dates::rfc3339((now + args.expires) * 1_000) }),

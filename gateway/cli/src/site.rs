@@ -37,7 +37,7 @@ enum SiteCommand {
         /// Access key for the site
         #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
         access_key: String,
-        /// File containing the secret key for the site
+        /// File containing the secret key for the site; use `-` for standard input
         #[arg(long, value_name = "FILE")]
         secret_key_file: PathBuf,
         /// Region of the site; defaults to us-east-1
@@ -128,7 +128,7 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
             let done: Value = ask(&target, call).await?;
             let word = done["done"].as_str().unwrap_or("defined").to_owned();
             output.answer(
-                || format!("{word} site {name}; refer to its buckets in rules as arn:minikv:replication::{name}:BUCKET\nallowed tenants: {users}"),
+                || format!("{word} site {name}; use it with `minikv replication add BUCKET --to {name}`, or in rules as arn:minikv:replication::{name}:BUCKET\nallowed tenants: {users}"),
                 || done,
             )
         }

@@ -1,20 +1,23 @@
 //! `minikv stat`: shows an object's headers.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Args;
 use http::{HeaderMap, Method};
-use minikv_model::object::dates;
+use minikv_model::object::{dates, span};
+use minikv_service::kv::headers::{DETAILS, REVISION, S3_URL, TTL};
 use serde_json::json;
 
 use super::client::{CliClient, ClientCall};
-use super::connection::{ConnectionArgs, object_name};
+use super::connection::ConnectionArgs;
 use super::default_bucket::{self, Resolved};
 use super::exit::{Exit, Failure};
 use super::output::{Output, fields};
 
 /// Headers that describe the response, not the object.
-const OF_RESPONSE: [&str; 7] = [
+const OF_RESPONSE: [&str; 8] = [
+    S3_URL,
     "accept-ranges",
     "connection",
     "date",
@@ -38,31 +41,35 @@ pub struct StatArgs {
 
 pub async fn head(
     client: &CliClient,
+    command: &str,
     object: &str,
     version: Option<&str>,
 ) -> Result<(Resolved, HeaderMap), Failure> {
-    object_name(object)?;
+    default_bucket::check_object(command, object)?;
     let name = default_bucket::prefix(client, object).await?;
     let mut call = ClientCall::new(Method::HEAD)
         .bucket(&name.bucket)
         .key(&name.key)
-        .header("x-amz-checksum-mode", "ENABLED");
+        .header("x-amz-checksum-mode", "ENABLED")
+        .header(DETAILS, "1");
     if let Some(version) = version {
         call = call.query("versionId", version);
     }
-    match client.send(call).await {
+    let failure = match client.send(call).await {
+        Ok((headers, _)) => return Ok((name, headers)),
         // The response to a HEAD has no message.
-        Err(failure) if failure.exit == Exit::NotFound => Err(name.explain(Failure::new(
+        Err(failure) if failure.exit == Exit::NotFound => Failure::new(
             Exit::NotFound,
             format!("{}/{} was not found", name.bucket, name.key),
-        ))),
-        response => Ok((name, response?.0)),
-    }
+        ),
+        Err(failure) => failure,
+    };
+    Err(name.explain(client, command, failure).await)
 }
 
 pub async fn run(args: StatArgs, output: Output) -> Result<(), Failure> {
     let client = CliClient::new(args.target.connection()?)?;
-    let (name, headers) = head(&client, &args.object, args.version_id.as_deref()).await?;
+    let (name, headers) = head(&client, "stat", &args.object, args.version_id.as_deref()).await?;
     let mut headers: BTreeMap<_, _> = headers
         .iter()
         .map(|(name, value)| (name.as_str(), String::from_utf8_lossy(value.as_bytes())))
@@ -75,14 +82,19 @@ pub async fn run(args: StatArgs, output: Output) -> Result<(), Failure> {
         format!("{}/{}", name.bucket, name.key),
         etag.trim_matches('"'),
     );
+    let revision = headers.remove(REVISION);
+    let ttl_ms: Option<u64> = headers.remove(TTL).and_then(|ms| ms.parse().ok());
+    let ttl = ttl_ms.map(|ms| format!("{} remaining", span::text(Duration::from_millis(ms))));
     let first = [
         ("object", &*object),
         ("size", &size),
         ("modified", modified.as_deref().unwrap_or_default()),
         ("etag", etag),
+        ("revision", revision.as_deref().unwrap_or_default()),
+        ("ttl", ttl.as_deref().unwrap_or_default()),
     ];
     output.answer(
         || fields(first.into_iter().chain(headers.iter().map(|(name, value)| (name.trim_start_matches("x-amz-"), &**value)))),
-        || json!({ "bucket": name.bucket, "key": name.key, "size": size.parse::<u64>().ok(), "modified": modified, "etag": etag, "headers": headers }),
+        || json!({ "bucket": name.bucket, "key": name.key, "size": size.parse::<u64>().ok(), "modified": modified, "etag": etag, "revision": revision, "ttl_ms": ttl_ms, "headers": headers }),
     )
 }

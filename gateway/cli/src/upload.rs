@@ -42,8 +42,9 @@ pub struct ObjectUpload<'a> {
     pub content_type: &'a str,
     pub no_overwrite: bool,
     pub if_match: Option<&'a str>,
-    /// The HTTP port client and the TTL, if the object has one. The S3 API does not support TTLs.
-    pub lasting: Option<(CliClient, &'a str)>,
+    /// The HTTP port's client, if there is a TTL or a condition on a revision. The S3 API has neither.
+    pub key_value: Option<CliClient>,
+    pub ttl: Option<&'a str>,
     pub bar: ProgressBar,
 }
 
@@ -53,7 +54,7 @@ impl ObjectUpload<'_> {
         if UNRELIABLE_SIZES.contains(&size) {
             return Box::pin(self.stream(file)).await;
         }
-        if size <= MAX_SINGLE_PUT || self.lasting.is_some() {
+        if size <= MAX_SINGLE_PUT || self.key_value.is_some() {
             let content = CallBody::Range {
                 file,
                 offset: 0,
@@ -86,13 +87,13 @@ impl ObjectUpload<'_> {
             let size = first.len() as u64;
             return Ok((size, self.whole(CallBody::Bytes(first)).await?));
         }
-        if self.lasting.is_some() {
+        if self.key_value.is_some() {
             let what = format!(
-                "standard input exceeds {} MiB; with --ttl, larger objects must be read from a file",
+                "standard input exceeds {} MiB; with --ttl or a revision, larger objects must be read from a file",
                 MIN_PART >> 20
             );
             return Err(Failure::new(Exit::Usage, what).fix(format!(
-                "minikv put --ttl TIME {}/{} FILE",
+                "minikv put {}/{} FILE, with the same options",
                 self.bucket, self.key
             )));
         }
@@ -130,15 +131,12 @@ impl ObjectUpload<'_> {
         Ok((total.load(std::sync::atomic::Ordering::Relaxed), etag))
     }
 
-    /// Returns the ETag, or the revision if the object has a TTL.
+    /// Returns the ETag, or the revision from the key-value API.
     async fn whole(&self, content: CallBody) -> Result<String, Failure> {
-        let call = match &self.lasting {
-            Some((_, ttl)) => ClientCall::new(Method::PUT)
-                .service("minikv")
-                .path("/kv/v1")
-                .part(self.bucket)
+        let call = match &self.key_value {
+            Some(_) => ClientCall::key_value(Method::PUT, self.bucket)
                 .key(self.key)
-                .query("ttl", ttl),
+                .query("ttl", self.ttl.unwrap_or("never")),
             None => ClientCall::new(Method::PUT)
                 .bucket(self.bucket)
                 .key(self.key),
@@ -148,8 +146,8 @@ impl ObjectUpload<'_> {
             .header("content-type", self.content_type)
             .content(content, Some(self.progress()));
         let call = self.conditions(call);
-        let (headers, _) = match &self.lasting {
-            Some((client, _)) => client.send(call).await?,
+        let (headers, _) = match &self.key_value {
+            Some(client) => client.send(call).await?,
             None => self.with_bucket(|| self.client.send(call.clone())).await?,
         };
         Ok(etag_of(&headers))

@@ -135,7 +135,7 @@ async fn create(
     if request.policies.is_empty() {
         output.hint(
             &format!("{name} has no policy and therefore no permissions"),
-            &format!("minikv policy attach readwrite --user {name}{of_tenant}"),
+            &format!("minikv bucket grant BUCKET --read-write --user {name}{of_tenant}, or for all buckets: minikv policy attach readwrite --user {name}{of_tenant}"),
         );
     }
     Ok(())

@@ -1,20 +1,50 @@
-//! Reads a token, key or certificate from a file, so that it does not appear in `ps` output.
+//! Reads a document or a secret from a file or standard input, where `ps` cannot show it.
 
+use std::io::Read;
 use std::path::Path;
 
-use minikv_model::config::text_file;
-use minikv_model::object::text::Syntax;
+use minikv_model::object::text::{self, Syntax};
 
 use super::exit::{Exit, Failure};
 
+/// Reads a file, or standard input if the path is `-`.
+pub fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
+    let read = if path.as_os_str() == "-" {
+        let mut bytes = Vec::new();
+        std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)
+    } else {
+        std::fs::read(path)
+    };
+    read.map_err(|cause| Failure::io(format!("cannot read {}", name(path).display()), &cause))
+}
+
+/// What messages call the file.
+pub fn name(path: &Path) -> &Path {
+    if path.as_os_str() == "-" {
+        Path::new("standard input")
+    } else {
+        path
+    }
+}
+
+/// Like `read_bytes`, for text in any of the encodings that editors use.
+pub fn read_text(path: &Path, syntax: Syntax) -> Result<String, Failure> {
+    match text::read(&read_bytes(path)?, syntax) {
+        Ok(text) => Ok(text.into_owned()),
+        Err(cause) => Err(Failure::new(
+            Exit::Failure,
+            format!("cannot read {}: {cause}", name(path).display()),
+        )),
+    }
+}
+
 /// Returns the value without surrounding whitespace, regardless of which editor saved it.
 pub fn read(path: &Path) -> Result<String, Failure> {
-    let text = text_file::read(path, Syntax::Plain)
-        .map_err(|cause| Failure::io(format!("cannot read {}", path.display()), &cause))?;
+    let text = read_text(path, Syntax::Plain)?;
     match text.trim() {
         "" => Err(Failure::new(
             Exit::Usage,
-            format!("{} is empty", path.display()),
+            format!("{} is empty", name(path).display()),
         )),
         value => Ok(value.to_owned()),
     }

@@ -10,16 +10,18 @@ use clap::Args;
 use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use minikv_admin::http::kv::watch::Line;
+use minikv_admin::http::kv::watch::{Line, ValueLine};
 use minikv_admin::http::kv::{Item, Items};
 use minikv_model::config::Environment;
 use minikv_service::kv::NOW;
 
+use super::client::endpoint::Port;
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::default_bucket;
 use super::exit::{Exit, Failure};
 use super::output::{Output, print, visible};
+use super::range::value_column;
 
 const PAGE: &str = "1000";
 /// Delay before reconnecting, or before checking again for a bucket that does not exist yet.
@@ -56,6 +58,9 @@ pub struct WatchArgs {
         allow_hyphen_values = true
     )]
     after: Option<String>,
+    /// Include values of up to 1 MiB, unless the key has already changed again
+    #[arg(long)]
+    values: bool,
     #[command(flatten)]
     target: ConnectionArgs,
 }
@@ -64,6 +69,7 @@ struct PrefixWatcher<'a> {
     client: CliClient,
     bucket: &'a str,
     prefix: &'a str,
+    with_values: bool,
     output: Output,
 }
 
@@ -76,10 +82,13 @@ pub async fn run(args: WatchArgs, output: Output) -> Result<(), Failure> {
     let name = args.prefix.as_deref().unwrap_or_default();
     let client = CliClient::admin(target)?;
     let name = default_bucket::prefix(&client, name).await?;
+    name.hint_if_bucket(&client, Port::Http, "watch", output)
+        .await;
     let watched = PrefixWatcher {
         client,
         bucket: &name.bucket,
         prefix: &name.key,
+        with_values: args.values,
         output,
     };
     let mut progress = Progress {
@@ -127,11 +136,12 @@ struct Progress {
 
 impl PrefixWatcher<'_> {
     fn call(&self) -> ClientCall {
-        ClientCall::new(Method::GET)
-            .service("minikv")
-            .path("/kv/v1")
-            .part(self.bucket)
-            .query("prefix", self.prefix)
+        let call = ClientCall::key_value(Method::GET, self.bucket).query("prefix", self.prefix);
+        if self.with_values {
+            call.query("values", "1")
+        } else {
+            call
+        }
     }
 
     /// Returns when the server ends the response.
@@ -191,24 +201,24 @@ impl PrefixWatcher<'_> {
             let lines = lines.filter(|line| !line.is_empty());
             let lines = lines
                 .map(serde_json::from_slice)
-                .collect::<Result<Vec<Line>, _>>();
+                .collect::<Result<Vec<ValueLine>, _>>();
             let lines = lines.map_err(|cause| {
                 Failure::new(Exit::Failure, format!("cannot parse the response: {cause}"))
                     .fix("use a minikv client of the same version as the server")
             })?;
             // Skip error lines: the server reports the same error on the next request.
-            let told: Vec<Line> = lines
+            let told: Vec<ValueLine> = lines
                 .into_iter()
-                .filter(|line| line.error.is_none())
+                .filter(|line| line.event.error.is_none())
                 .collect();
             self.print(&told)?;
             if let Some(last) = told.into_iter().next_back() {
-                *token = last.token;
+                *token = last.event.token;
             }
         }
     }
 
-    fn print(&self, lines: &[Line]) -> Result<(), Failure> {
+    fn print(&self, lines: &[ValueLine]) -> Result<(), Failure> {
         let text: String = lines.iter().map(|line| text(line, self.output)).collect();
         match text.is_empty() {
             true => Ok(()),
@@ -218,22 +228,32 @@ impl PrefixWatcher<'_> {
 }
 
 /// Presents a listed key as a put event.
-fn there(item: Item) -> Line {
-    Line {
+fn there(item: Item) -> ValueLine {
+    let event = Line {
         kind: "put".to_owned(),
         key: Some(item.key),
         revision: item.revision,
         ..Line::default()
+    };
+    ValueLine {
+        event,
+        value: item.value,
+        value64: item.value64,
     }
 }
 
-fn text(line: &Line, output: Output) -> String {
-    match &line.key {
+fn text(line: &ValueLine, output: Output) -> String {
+    match &line.event.key {
         // Keeps the server's field order.
         _ if output.json => format!("{}\n", serde_json::to_string(line).unwrap_or_default()),
         Some(key) => {
-            let revision = line.revision.as_deref().unwrap_or_default();
-            format!("{revision}  {:<6}  {}\n", line.kind, visible(key))
+            let revision = line.event.revision.as_deref().unwrap_or_default();
+            let value = value_column(line.value.as_deref(), line.value64.is_some());
+            format!(
+                "{revision}  {:<6}  {}{value}\n",
+                line.event.kind,
+                visible(key)
+            )
         }
         None => String::new(),
     }
@@ -251,12 +271,14 @@ mod tests {
                 revision: Some("00000000002a1000".to_owned()),
                 ..Item::absent("kv/a\n".to_owned())
             })
+            .event
         };
         let quiet = Line {
             kind: "token".to_owned(),
             token: Some("T".to_owned()),
             ..Line::default()
         };
+        let [put, quiet] = [put, quiet].map(|line| ValueLine::new(line, None));
         let people = Output { json: false };
         assert_eq!(text(&put, people), "00000000002a1000  put     kv/a\\n\n");
         assert_eq!(text(&quiet, people), "");

@@ -94,6 +94,7 @@ impl S3Port {
         let ops = OpContext::new(GatewayStore::local(kv), root, ring)
             .in_region(config.region.as_deref())
             .with_default_ownership(config.default_object_ownership)
+            .with_s3_url(config.s3_url.clone())
             .with_rates(rates);
         let options = S3Options {
             domains: config.domains.clone(),

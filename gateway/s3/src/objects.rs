@@ -7,6 +7,7 @@ use minikv_model::object::dates;
 use minikv_model::object::etag;
 use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::record::{ContentHeaders, ObjectRecord};
+use minikv_service::kv::headers::{DETAILS, REVISION, S3_URL, TTL};
 use minikv_service::ops::{self, OpContext, VersionReply};
 use minikv_service::store::Conditions;
 use minikv_service::tenancy::bucket::BucketRef;
@@ -140,7 +141,9 @@ pub async fn get_object(
         input.part_number,
     )?;
     let found = ops::get_version(ctx, &call.caller, request).await;
-    let VersionReply { reply, imported } = found.map_err(|error| failed(call, error))?;
+    let VersionReply {
+        reply, imported, ..
+    } = found.map_err(|error| failed(call, error))?;
     call.answer(status(&reply.head), ReplyBody::from(reply.content));
     let mut out = headers::of_object(call, &reply.head)?;
     import::complete_headers(call, imported.as_deref(), &mut out);
@@ -159,11 +162,36 @@ pub async fn head_object(
         input.version_id,
         input.part_number,
     )?;
+    if call.header(DETAILS).is_some() {
+        return Box::pin(head_with_details(ctx, call, request)).await;
+    }
     let found = ops::head_version(ctx, &call.caller, request).await;
-    let VersionReply { reply, imported } = found.map_err(|error| failed(call, error))?;
-    call.answer(status(&reply), ReplyBody::empty());
-    let mut out = headers::of_object(call, &reply)?;
-    import::complete_headers(call, imported.as_deref(), &mut out);
+    head_response(call, &found.map_err(|error| failed(call, error))?)
+}
+
+async fn head_with_details(
+    ctx: &OpContext,
+    call: &S3Call,
+    request: ops::GetObject,
+) -> Reply<HeadObjectOutput> {
+    let found = ops::head_with_ttl(ctx, &call.caller, request).await;
+    let (found, ttl) = found.map_err(|error| failed(call, error))?;
+    let mut response = head_response(call, &found)?;
+    let out = &mut response.headers;
+    header(out, REVISION, &found.reply.revision.to_string());
+    if let Some(ttl) = ttl {
+        header(out, TTL, &ttl.as_millis().to_string());
+    }
+    if let Some(url) = ctx.s3_url() {
+        header(out, S3_URL, &url);
+    }
+    Ok(response)
+}
+
+fn head_response(call: &S3Call, found: &VersionReply<ops::ObjectHead>) -> Reply<HeadObjectOutput> {
+    call.answer(status(&found.reply), ReplyBody::empty());
+    let mut out = headers::of_object(call, &found.reply)?;
+    import::complete_headers(call, found.imported.as_deref(), &mut out);
     Ok(S3Response::with_headers(HeadObjectOutput::default(), out))
 }
 

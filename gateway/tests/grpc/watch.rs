@@ -3,7 +3,7 @@
 use minikv_proto::kv::event::Kind;
 use minikv_proto::kv::{
     DeleteRequest, DeleteResponse, PutResponse, RangeRequest, RangeResponse, WatchRequest,
-    WatchResponse,
+    WatchResponse, WatchValuesResponse,
 };
 use tonic::{Code, Streaming};
 
@@ -89,4 +89,24 @@ async fn watch_resumes_where_the_last_one_ended() {
     let (code, took) = stopped.unwrap();
     assert!(code == Some(0) && took.as_secs() < 10, "{took:?}");
     drop(home);
+}
+
+#[tokio::test]
+async fn watch_with_values_delivers_them_and_ends_with_a_status() {
+    let world = World::start(&[]).await;
+    let asked = WatchRequest {
+        bucket: "demo".to_owned(),
+        after: "now".to_owned(),
+        ..WatchRequest::default()
+    };
+    let mut stream: Streaming<WatchValuesResponse> =
+        world.client.stream("WatchValues", asked).await.unwrap();
+    let _: PutResponse = world.client.call("Put", put("demo/a", "1")).await.unwrap();
+    let mut events = Vec::new();
+    while events.is_empty() {
+        events = stream.message().await.unwrap().unwrap().events;
+    }
+    assert_eq!(events[0].value.as_deref(), Some(&b"1"[..]));
+    world.server.signal("TERM");
+    while stream.message().await.unwrap().is_some() {}
 }

@@ -201,3 +201,23 @@ fn local_programs_need_no_password_on_the_kv_port() {
     assert_eq!(ask(&port, "DELETE", "/my-key", &[], b"").status, 204);
     assert_eq!(ask(&port, "GET", "/my-key", &[], b"").status, 404);
 }
+
+#[test]
+fn openapi_document_is_the_only_admin_route_with_basic_authentication() {
+    let world = World::start(&[]);
+    assert_eq!(world.get("/admin/v1/status").status, 403);
+    let secret = basic(&Key::of_new_user(world.dir(), "ann", "readonly"));
+    let status = |secret| {
+        ask(
+            &world.server.http,
+            "GET",
+            "/admin/v1/openapi.json",
+            &[("authorization", secret)],
+            b"",
+        )
+        .status
+    };
+    assert_eq!((status(&*secret), status("Basic YTpi")), (200, 403));
+    crate::groups::cli(world.dir(), "user disable ann");
+    assert_eq!(status(&*secret), 403);
+}

@@ -7,9 +7,11 @@ mod access;
 mod default_bucket;
 mod keys;
 mod manual;
+mod metadata;
 mod ranges;
 mod transactions;
 mod watch;
+mod watch_values;
 
 use std::path::Path;
 

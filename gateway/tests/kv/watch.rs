@@ -13,13 +13,13 @@ use super::signed::Key;
 use super::{World, basic};
 
 /// A streaming response.
-struct Stream {
+pub(super) struct Stream {
     lines: BufReader<TcpStream>,
     head: String,
 }
 
 impl Stream {
-    fn open(address: &str, path: &str, headers: &[(&str, &str)]) -> Stream {
+    pub(super) fn open(address: &str, path: &str, headers: &[(&str, &str)]) -> Stream {
         let mut socket = TcpStream::connect(address).unwrap();
         let limit = Some(Duration::from_secs(60));
         socket.set_read_timeout(limit).unwrap();
@@ -53,7 +53,7 @@ impl Stream {
     }
 
     /// The next events, without lines that only have a token.
-    fn events(&mut self, number: usize) -> Vec<Value> {
+    pub(super) fn events(&mut self, number: usize) -> Vec<Value> {
         let mut events = Vec::new();
         while events.len() < number {
             let line = self.json();
@@ -72,13 +72,13 @@ impl Stream {
 }
 
 impl World {
-    fn watch(&self, query: &str) -> Stream {
+    pub(super) fn watch(&self, query: &str) -> Stream {
         let secret = basic(&self.root);
         let headers = [("authorization", &*secret)];
         Stream::open(&self.server.http, &format!("/kv/v1/{query}"), &headers)
     }
 
-    fn token(&self, bucket: &str) -> String {
+    pub(super) fn token(&self, bucket: &str) -> String {
         let page = self.get(&format!("/kv/v1/{bucket}")).json();
         page["watch"].as_str().unwrap().to_owned()
     }

@@ -9,9 +9,9 @@ use super::side::{Side, until};
 #[test]
 fn example_in_the_manual_works_as_written() {
     let (here, there) = (Side::start(), Side::start());
-    for side in [&here, &there] {
-        side.run(&["bucket", "delete", "photos"]);
-    }
+    there.run(&["bucket", "delete", "photos"]);
+    here.put("/photos/a.jpg", "hello");
+    std::fs::write(here.home.path().join("secret.txt"), &there.root.secret_key).unwrap();
     let page = std::fs::read_to_string(repository().join("docs/replication.md")).unwrap();
     let script = page
         .split("```sh\n")
@@ -25,7 +25,6 @@ fn example_in_the_manual_works_as_written() {
         &format!("http://{}", there.address),
     );
     let script = script.replace("AWAYKEY", &there.root.access_key);
-    let script = script.replace("AWAYSECRET", &there.root.secret_key);
     let binary = Path::new(env!("CARGO_BIN_EXE_minikv")).parent().unwrap();
     let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap());
     let ran = Command::new("bash")

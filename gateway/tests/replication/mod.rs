@@ -9,6 +9,7 @@ mod existing;
 mod failures;
 mod manual;
 mod rules;
+mod setup;
 mod side;
 mod sites;
 

@@ -8,7 +8,8 @@ use minikv_proto::entry as wire;
 use minikv_state::apply_result::Done;
 use minikv_state::cluster_version::TIMERS;
 use minikv_state::entry::{self, Body};
-use minikv_state::ttl::ttl_to_wire;
+use minikv_state::read::{self, VersionTimer};
+use minikv_state::ttl::{LONGEST_COUNTED_MS, ttl_to_wire};
 use minikv_storage::log::WriteKind;
 
 use super::Kv;
@@ -51,6 +52,33 @@ impl Kv {
             Done::Written(written) => Ok(written),
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// The time until this revision expires. `None` if it never does.
+    ///
+    /// A new leader restarts short TTLs. Only that node knows when, so the others report less.
+    #[doc(hidden)]
+    pub async fn remaining_ttl(
+        &self,
+        bucket: &Bucket,
+        key: Bytes,
+        revision: Revision,
+    ) -> Result<Option<Duration>, KvError> {
+        let group = self.router().route(bucket.id, &key)?.group;
+        let found = group.query(|view| read::timer_of(view, bucket.id, &key, revision.0));
+        let timer = match found.await? {
+            VersionTimer::Running(timer) => timer,
+            VersionTimer::NotStarted { ttl_ms } => return Ok(Some(Duration::from_millis(ttl_ms))),
+            VersionTimer::Ended => return Ok(Some(Duration::ZERO)),
+            VersionTimer::Permanent => return Ok(None),
+        };
+        let mut elapsed = Duration::from_millis(self.now_ms().saturating_sub(timer.set_ms));
+        if timer.ttl_ms <= LONGEST_COUNTED_MS && group.leads() {
+            elapsed = elapsed.min(group.memory.has_led_for());
+        }
+        Ok(Some(
+            Duration::from_millis(timer.ttl_ms).saturating_sub(elapsed),
+        ))
     }
 
     /// Rejects a TTL unless every node in the cluster supports TTLs.

@@ -37,14 +37,12 @@ use minikv_state::apply_result::{ApplyResult, Done};
 use minikv_state::entry::Body;
 use minikv_state::group_time::UntrustedPeriods;
 use minikv_state::read;
-use minikv_state::ttl::MAX_TIMED_OUT;
+use minikv_state::ttl::{LONGEST_COUNTED_MS, MAX_TIMED_OUT};
 use minikv_storage::engine::{EngineError, View, unreadable};
 
 use crate::group::Group;
 use crate::group::cluster_cache::ClusterCache;
 
-/// The longest TTL that a leader measures with its monotonic clock.
-const LONGEST_COUNTED_MS: u64 = 86_400_000;
 /// How long a node must have been leader before it expires timers by the wall clock. Just after
 /// startup, NTP may not have set the clock yet.
 const DATES_AFTER: Duration = Duration::from_secs(60);

@@ -159,6 +159,42 @@ pub fn version(
     Ok(Lookup::Known(Some(version)))
 }
 
+/// The TTL of a version that was the newest when it was read.
+pub enum VersionTimer {
+    Running(row::Timer),
+    /// Its transaction has committed, but is not applied here yet.
+    NotStarted {
+        ttl_ms: u64,
+    },
+    Permanent,
+    /// The version has since been replaced or deleted.
+    Ended,
+}
+
+pub fn timer_of(
+    view: &dyn View,
+    bucket: BucketId,
+    key: &Bytes,
+    seq: u64,
+) -> Result<VersionTimer, EngineError> {
+    let row_key = keys::current(VShard::of(bucket, key), bucket, key);
+    let current: row::Current = row(view, &row_key)?.unwrap_or_default();
+    if current.version.is_none_or(|version| version.seq != seq) {
+        return Ok(match current.intent {
+            Some(row::Intent {
+                write: Some(row::intent::Write::Put(version)),
+                ttl_ms,
+                ..
+            }) if version.seq == seq => VersionTimer::NotStarted { ttl_ms },
+            _ => VersionTimer::Ended,
+        });
+    }
+    Ok(match current.timer.and_then(|timer| timer.name) {
+        Some(name) => super::timer(view, name)?.map_or(VersionTimer::Ended, VersionTimer::Running),
+        None => VersionTimer::Permanent,
+    })
+}
+
 fn newest_older(
     view: &dyn View,
     vshard: VShard,

@@ -18,12 +18,13 @@ use minikv_model::auth::access_key::beginning;
 use minikv_model::auth::canonical;
 use minikv_service::tenancy::audit::record::{Affected, cut};
 use minikv_service::tenancy::identity::Identities;
+use minikv_service::tenancy::identity::bucket_grants::AccessLevel;
 use minikv_service::tenancy::identity::rows::ROOT_USER;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::access::{Administrator, MAX_BODY_BYTES};
-use super::paths::{DRIVES, GROUPS, KEYS, POLICIES, SESSIONS, TENANTS, USERS};
+use super::paths::{BUCKET_ACCESS, DRIVES, GROUPS, KEYS, POLICIES, SESSIONS, TENANTS, USERS};
 use super::{HttpState, refusal};
 
 /// The longest valid name. Longer ones are truncated, so that a request cannot inflate its record.
@@ -49,12 +50,19 @@ impl AuditTarget {
     fn of_uri(route: &str, uri: &Uri) -> AuditTarget {
         let mut target = AuditTarget::default();
         let affected = &mut target.affected;
+        let mut level = None;
         let query = canonical::query_pairs(uri.query().unwrap_or_default());
         for (parameter, value) in query.unwrap_or_default() {
             match parameter.as_str() {
                 "tenant" => affected.tenant = name(&value),
                 "user" => affected.user = name(&value),
                 "group" => affected.group = name(&value),
+                "site" => affected.site = name(&value),
+                "level" => {
+                    level = AccessLevel::ALL
+                        .into_iter()
+                        .find(|level| level.name() == value)
+                }
                 "node" if route == DRIVES => affected.node = name(&value),
                 "path" if route.starts_with(DRIVES) => affected.drive_path = cut(&value).to_owned(),
                 _ => {}
@@ -80,6 +88,9 @@ impl AuditTarget {
                 "{node}" => affected.node = name(&value),
                 _ => {}
             }
+        }
+        if let Some(level) = level.filter(|_| route == BUCKET_ACCESS) {
+            affected.policies = vec![name(&level.policy_name(&target.bucket))];
         }
         target
     }

@@ -15,10 +15,11 @@ use std::sync::Arc;
 use axum::body::{Body, to_bytes};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode};
+use axum::http::{Extensions, HeaderMap, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 use minikv_model::auth::action::Action;
+use minikv_model::auth::basic;
 use minikv_model::auth::principal::PrincipalRole;
 use minikv_service::tenancy::identity::access_keys::KeyScope;
 
@@ -27,6 +28,8 @@ use super::access::{
     self_service,
 };
 use super::actions::{self, Permission};
+use super::kv::{self, KvErrorResponse};
+use super::paths::OPENAPI;
 use super::routes::{ROUTES, ServedBy};
 use super::{HttpState, backups, refusal};
 
@@ -98,7 +101,13 @@ async fn check(
 }
 
 pub async fn signed(State(state): State<Arc<HttpState>>, request: Request, next: Next) -> Response {
-    match admit(&state.gate, request).await {
+    let has_secret = basic::of_headers(request.headers()).is_some();
+    let admitted = if has_secret && request.uri().path() == OPENAPI {
+        admit_key_value_client(&state, request).await
+    } else {
+        admit(&state.gate, request).await
+    };
+    match admitted {
         Ok(request) => {
             let who = request.extensions().get::<Administrator>().cloned();
             let mut response = next.run(request).await;
@@ -109,6 +118,18 @@ pub async fn signed(State(state): State<Arc<HttpState>>, request: Request, next:
         }
         Err(refused) => refused,
     }
+}
+
+/// The OpenAPI document also describes the key-value API, so it accepts that API's credentials.
+async fn admit_key_value_client(state: &HttpState, request: Request) -> Result<Request, Response> {
+    let (mut parts, body) = request.into_parts();
+    let client = kv::ask(state, &parts, None)
+        .await
+        .map_err(KvErrorResponse::response)?;
+    let who = state.gate.confirm(client.caller.principal()).await;
+    let who = who.map_err(|error| KvErrorResponse::of_auth(error).response())?;
+    parts.extensions.insert(Administrator::named(who));
+    Ok(Request::from_parts(parts, body))
 }
 
 /// Admits a request if its caller is authorized, and attaches the caller's identity.
@@ -140,16 +161,25 @@ pub async fn local_or_signed(
     request: Request,
     next: Next,
 ) -> Response {
-    let peer = request.extensions().get::<Peer>().map(|peer| peer.0);
-    let headers = request.headers();
-    let is_open = state.public_metrics
-        || peer.is_some_and(|peer| is_local(peer, headers))
-        || state.gate.has_metrics_token(headers);
-    if is_open {
+    if state.public_metrics
+        || is_local_or_has_token(&state.gate, request.extensions(), request.headers())
+    {
         next.run(request).await
     } else {
         signed(state, request, next).await
     }
+}
+
+fn is_local_or_has_token(gate: &Gate, extensions: &Extensions, headers: &HeaderMap) -> bool {
+    let peer = extensions.get::<Peer>();
+    peer.is_some_and(|peer| is_local(peer.0, headers)) || gate.has_metrics_token(headers)
+}
+
+/// Whether a scrape that `local_or_signed` admitted would also be admitted without `public-metrics`.
+pub(super) async fn is_trusted_scraper(state: &HttpState, parts: &Parts) -> bool {
+    !state.public_metrics
+        || is_local_or_has_token(&state.gate, &parts.extensions, &parts.headers)
+        || check(&state.gate, parts, b"", now()).await.is_ok()
 }
 
 /// Whether only a node can serve a request. `path` is the pattern that matched.

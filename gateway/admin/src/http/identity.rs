@@ -365,7 +365,10 @@ impl AdminContext {
     }
 
     /// The stored form of an optional user or group name.
-    async fn canonical(&self, name: Option<&str>) -> Result<Option<String>, ChangeError> {
+    pub(super) async fn canonical(
+        &self,
+        name: Option<&str>,
+    ) -> Result<Option<String>, ChangeError> {
         Ok(match name {
             Some(name) => Some(self.directory().canonical_name(name).await?),
             None => None,
@@ -632,16 +635,7 @@ pub async fn change_policy(
     };
     let user = by.canonical(of.user.as_deref()).await?;
     let group = by.canonical(of.group.as_deref()).await?;
-    let tenant = of.tenant.as_deref();
-    let holder = match (&user, &group) {
-        (Some(name), None) => PolicyHolder::User(UserRef { tenant, name }),
-        (None, Some(name)) => PolicyHolder::Group(GroupRef { tenant, name }),
-        _ => {
-            return Err(ChangeError::Invalid(
-                "specify either `user` or `group`".to_owned(),
-            ));
-        }
-    };
+    let holder = policy_holder(of.tenant.as_deref(), user.as_deref(), group.as_deref())?;
     by.directory()
         .change_attachment(by.rights(), holder, &name, change)
         .await?;
@@ -651,4 +645,18 @@ pub async fn change_policy(
         ..Done::new(word)
     }
     .with_policy(name)
+}
+
+pub(super) fn policy_holder<'a>(
+    tenant: Option<&'a str>,
+    user: Option<&'a str>,
+    group: Option<&'a str>,
+) -> Result<PolicyHolder<'a>, ChangeError> {
+    match (user, group) {
+        (Some(name), None) => Ok(PolicyHolder::User(UserRef { tenant, name })),
+        (None, Some(name)) => Ok(PolicyHolder::Group(GroupRef { tenant, name })),
+        _ => Err(ChangeError::Invalid(
+            "specify either `user` or `group`".to_owned(),
+        )),
+    }
 }

@@ -7,3 +7,5 @@ pub(super) const GROUPS: &str = "/admin/v1/groups";
 pub(super) const SESSIONS: &str = "/admin/v1/sessions";
 pub(super) const KEYS: &str = "/admin/v1/access-keys";
 pub(super) const POLICIES: &str = "/admin/v1/policies";
+pub(super) const BUCKET_ACCESS: &str = "/admin/v1/buckets/{bucket}/access";
+pub(super) const OPENAPI: &str = "/admin/v1/openapi.json";

@@ -1,19 +1,29 @@
-//! Bucket replication status, resync, and dismissal of failures.
+//! Bucket replication setup, status, resync, and dismissal of failures.
 //!
 //! ```text
+//!   PUT, DELETE       /admin/v1/buckets/BUCKET/replication?site=SITE
 //!   GET               /admin/v1/replication
 //!   POST              /admin/v1/replication/BUCKET/resync
 //!   POST              /admin/v1/replication/BUCKET/dismiss[?key=KEY]
 //! ```
 
-use minikv_service::ops::OpContext;
-use minikv_service::ops::replication::{LinkLine, dismiss_failures, start_resync};
+use axum::http::request::Parts;
+use axum::response::Response;
+use minikv_model::auth::caller::Caller;
+use minikv_model::object::replication::Destination;
+use minikv_service::ops::replication::{
+    LinkLine, RuleSelection, add_replication, dismiss_failures, remove_replication, start_resync,
+};
+use minikv_service::ops::{OpContext, OpError};
+use minikv_service::tenancy::bucket::BucketRef;
 use minikv_service::tenancy::identity::change::ChangeError;
+use minikv_service::tenancy::tenant::own_name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::identity::AdminContext;
 use super::wire::{Json, Path, Query};
+use super::{access, answer, quotas};
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Links {
@@ -46,6 +56,60 @@ impl AdminContext {
     pub(super) fn operations(&self) -> &OpContext {
         &self.state.operations
     }
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RuleQuery {
+    site: String,
+    /// The bucket at the site. Defaults to the source's name.
+    destination: Option<String>,
+    /// The key prefix of the rule.
+    prefix: Option<String>,
+}
+
+impl RuleQuery {
+    fn select(self, source: String) -> RuleSelection {
+        let bucket = self
+            .destination
+            .unwrap_or_else(|| own_name(&source).to_owned());
+        RuleSelection {
+            bucket: BucketRef::named(source),
+            to: Destination {
+                site: self.site,
+                bucket,
+            },
+            prefix: self.prefix,
+        }
+    }
+}
+
+fn admit(by: &AdminContext, parts: &Parts) -> Result<Caller, OpError> {
+    let who = by.who.who.clone();
+    by.operations().rates().take(&who)?;
+    Ok(by.state.gate.caller(parts, Vec::new(), who, access::now()))
+}
+
+pub(super) async fn add(
+    by: AdminContext,
+    Path(bucket): Path<String>,
+    Query(query): Query<RuleQuery>,
+    parts: Parts,
+) -> Result<Response, Response> {
+    let caller = admit(&by, &parts).map_err(|error| quotas::refused(&error))?;
+    let done = add_replication(by.operations(), &caller, &query.select(bucket)).await;
+    Ok(answer(&done.map_err(|error| quotas::refused(&error))?))
+}
+
+pub(super) async fn remove(
+    by: AdminContext,
+    Path(bucket): Path<String>,
+    Query(query): Query<RuleQuery>,
+    parts: Parts,
+) -> Result<Response, Response> {
+    let caller = admit(&by, &parts).map_err(|error| quotas::refused(&error))?;
+    let done = remove_replication(by.operations(), &caller, &query.select(bucket)).await;
+    Ok(answer(&done.map_err(|error| quotas::refused(&error))?))
 }
 
 pub async fn resync(

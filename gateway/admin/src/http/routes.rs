@@ -19,8 +19,10 @@ use minikv_service::declared::DeclaredState;
 use minikv_service::ops::Explained;
 use minikv_service::ops::apply::ApplyOptions;
 use minikv_service::ops::point_in_time::{PastFolder, RewindStep};
+use minikv_service::ops::replication::ReplicationChange;
 use minikv_service::tenancy::audit::search::{AuditRecords, Search};
 use minikv_service::tenancy::audit::verify::Verified;
+use minikv_service::tenancy::identity::bucket_grants::BucketGrant;
 use minikv_service::tenancy::identity::list::PolicyDocument;
 use serde_json::{Map, Value};
 
@@ -28,14 +30,16 @@ use super::actions::Permission::{
     self, AccessKeys, AnyKey, Bucket, Invite, Metrics, Policy, Public, Root,
 };
 use super::into_route::IntoRoute;
-use super::openapi::headers::{OF_READS, OF_WRITES};
+use super::openapi::headers::{OF_READS, OF_VALUES, OF_WRITES};
 use super::openapi::{Operation, operation};
-use super::paths::{DRIVES, GROUPS, KEYS, POLICIES, SESSIONS, TENANTS, USERS};
+use super::paths::{
+    BUCKET_ACCESS, DRIVES, GROUPS, KEYS, OPENAPI, POLICIES, SESSIONS, TENANTS, USERS,
+};
 use super::{
-    HttpState, answer, audit, backups, buckets, clock, cluster, declared, drives, explain,
-    gateways, groups, health, identity, kv, lists, maintenance, metrics, openapi, point_in_time,
-    providers, quotas, rate_limits, rebalance, recover, replication, requests, sites, status,
-    targets, traffic, whoami,
+    HttpState, answer, audit, backup_history, backup_record, backups, bucket_grants, buckets,
+    clock, cluster, declared, drives, explain, gateways, groups, health, identity, kv, lists,
+    maintenance, metrics, openapi, point_in_time, providers, quotas, rate_limits, rebalance,
+    recover, replication, requests, sites, status, summary, targets, traffic, whoami,
 };
 
 /// The processes that serve a route.
@@ -83,7 +87,7 @@ pub static ROUTES: &[Route] = routes! {
         operation("healthLive", "Same as /livez");
     GET "/health/ready" => health::ready, Public, All,
         operation("healthReady", "Same as /readyz").or(&[503]);
-    GET "/metrics" => metrics::scrape, Metrics, All,
+    GET "/metrics" => metrics::serve, Metrics, All,
         operation("metrics", "Get Prometheus metrics").text("text/plain").or(&[403, 503]);
 
     POST "/kv/v1/_get" => kv::handlers::GET_MANY, Bucket, All,
@@ -99,11 +103,12 @@ pub static ROUTES: &[Route] = routes! {
     GET "/kv/v1/{bucket}" => kv::handlers::RANGE, Bucket, All,
         operation("rangeKeys",
             "List the keys of a bucket in sorted order, or stream changes with `watch`")
-            .query::<kv::Ranged>().answers::<kv::Items>().or_lines::<kv::watch::Line>()
+            .query::<kv::Ranged>().answers::<kv::Items>().or_lines::<kv::watch::ValueLine>()
             .or(&[404, 410, 500]);
     GET "/kv/v1/{bucket}/{*key}" => kv::handlers::GET, Bucket, All,
         operation("getKey", "Get the value of a key, with its revision as the ETag")
-            .text(BYTES).headers(OF_READS).done(&[200, 206, 304]).or(&[404, 412, 416, 500]);
+            .text(BYTES).headers(OF_READS).returns(OF_VALUES).done(&[200, 206, 304])
+            .or(&[404, 412, 416, 500]);
     PUT "/kv/v1/{bucket}/{*key}" => kv::handlers::PUT, Bucket, All,
         operation("putKey", "Write a key")
             .query::<kv::Lasting>().answers::<kv::Written>().headers(OF_WRITES).takes_bytes()
@@ -115,11 +120,14 @@ pub static ROUTES: &[Route] = routes! {
     DELETE "/kv/v1/{bucket}/{*key}" => kv::handlers::DELETE, Bucket, All,
         operation("deleteKey", "Delete a key").headers(OF_WRITES).done(&[204]).or(&[404, 412]);
 
-    GET "/admin/v1/openapi.json" => serve_openapi, AnyKey, All,
-        operation("openapi", "Get this document").answers::<Value>();
+    GET OPENAPI => serve_openapi, AnyKey, All,
+        operation("openapi", "Get this document").answers::<Value>().accepts_basic();
 
     GET "/admin/v1/status" => status::status, Policy(ReadStatus), All,
         operation("status", "Get the status of this node").answers::<status::Status>();
+    GET "/admin/v1/summary" => summary::get, Policy(ReadStatus), All,
+        operation("summary", "Get the store's health, usable space, failure tolerance and last backup")
+            .answers::<summary::StoreSummary>();
     GET "/admin/v1/traffic" => traffic::recent, Policy(ReadStatus), All,
         operation("traffic", "Get the rate, errors and latency of this server's recent S3 requests")
             .answers::<traffic::RecentTraffic>();
@@ -133,6 +141,14 @@ pub static ROUTES: &[Route] = routes! {
     POST "/admin/v1/upkeep/{task}" => maintenance::begin, Policy(ManageCluster), Nodes,
         operation("beginUpkeep", "Start the task, unless it is already running")
             .place::<maintenance::Task>("task").answers::<maintenance::Upkeep>().or(&[404, 409]);
+
+    GET backup_history::ROUTE => backup_history::show, Policy(ReadStatus), All,
+        operation("backupHistory", "Get the last backup and verification of each destination")
+            .answers::<backup_record::BackupStatus>();
+    POST backup_history::ROUTE => backup_history::report, Root, Nodes,
+        operation("reportBackup", "Record a backup, verification or schedule")
+            .body::<backup_record::BackupReport>().answers::<backup_record::BackupStatus>()
+            .or(&[409]);
 
     // A backup contains every object and every secret.
     POST backups::ROUTE => backups::begin, Root, Nodes,
@@ -189,9 +205,10 @@ pub static ROUTES: &[Route] = routes! {
     POST "/admin/v1/cluster/upgrade" => cluster::upgrade, Policy(ManageCluster), Nodes,
         operation("upgrade", "Upgrade the cluster version to enable new features")
             .answers::<cluster::Upgraded>().or(&[409]);
-    POST "/admin/v1/cluster/nodes/{node}/{what}" => cluster::change, Policy(ManageCluster), Nodes,
+    POST "/admin/v1/cluster/nodes/{node}/{what}" => cluster::change_named, Policy(ManageCluster), Nodes,
         operation("changeNode", "Drain, undrain or remove a node, or begin or end its maintenance")
-            .place::<u64>("node").place::<cluster::NodeChange>("what").query::<cluster::Forced>()
+            .place::<super::node_name::NodeName>("node")
+            .place::<cluster::NodeChange>("what").query::<cluster::Forced>()
             .answers::<cluster::NodeChanged>().or(&[404, 409]);
 
     GET "/admin/v1/clock" => clock::status, Policy(ReadStatus), All,
@@ -207,7 +224,7 @@ pub static ROUTES: &[Route] = routes! {
     // Adding a drive makes a node write to a directory that the caller chooses.
     POST DRIVES => drives::add, Root, Nodes,
         operation("addDrive", "Add a directory as a drive")
-            .query::<drives::AddDriveQuery>().answers::<drives::DriveChanged>().or(&[409]);
+            .query::<drives::AddDriveQuery>().answers::<drives::DriveChanged>().or(&[404, 409]);
     POST "/admin/v1/drives/{drive}/drain" => drives::drain, Root, Nodes,
         operation("drainDrive", "Start moving all fragments off a drive")
             .place::<u64>("drive").answers::<drives::DriveChanged>().or(&[404, 409]);
@@ -264,7 +281,20 @@ pub static ROUTES: &[Route] = routes! {
         operation("setCompression", "Set the compression of a bucket's new objects")
             .query::<buckets::BucketChange>().answers::<buckets::Compression>().or(&[404]);
 
+    PUT BUCKET_ACCESS => bucket_grants::grant, Policy(ManagePolicies), Nodes,
+        operation("grantBucket", "Give a user or group read-only or read-write access to a bucket")
+            .query::<bucket_grants::GrantQuery>().answers::<BucketGrant>().or(&[404, 409]);
+    DELETE BUCKET_ACCESS => bucket_grants::revoke, Policy(ManagePolicies), Nodes,
+        operation("revokeBucket", "Revoke a user's or group's grant for a bucket")
+            .query::<bucket_grants::GranteeQuery>().answers::<BucketGrant>().or(&[404, 409]);
+
     // The operations check the caller's S3 permissions.
+    PUT "/admin/v1/buckets/{bucket}/replication" => replication::add, AnyKey, All,
+        operation("addReplication", "Replicate a bucket to a site, and keep its other rules")
+            .query::<replication::RuleQuery>().answers::<ReplicationChange>().or(&[404, 409]);
+    DELETE "/admin/v1/buckets/{bucket}/replication" => replication::remove, AnyKey, All,
+        operation("removeReplication", "Remove a bucket's replication rules for one destination")
+            .query::<replication::RuleQuery>().answers::<ReplicationChange>().or(&[404, 409]);
     GET "/admin/v1/buckets/{bucket}/snapshot" => point_in_time::snapshot, AnyKey, All,
         operation("bucketSnapshot", "List a folder as it was at an earlier time")
             .query::<point_in_time::SnapshotQuery>().answers::<PastFolder>().or(&[404, 409]);

@@ -41,9 +41,19 @@ impl ClientCall {
         }
     }
 
+    /// A call of the key-value API, for the HTTP port.
+    pub(crate) fn key_value(method: Method, bucket: &str) -> ClientCall {
+        ClientCall::new(method)
+            .service("minikv")
+            .path("/kv/v1")
+            .part(bucket)
+    }
+
     /// Whether the call leaves objects and settings unchanged.
     pub(super) fn is_read(&self) -> bool {
-        self.method.is_safe() || self.path.starts_with(minikv_admin::http::backups::ROUTE)
+        self.method.is_safe()
+            || self.path.starts_with(minikv_admin::http::backups::ROUTE)
+            || self.path == minikv_admin::http::backup_history::ROUTE
     }
 
     /// The path must need no escaping.

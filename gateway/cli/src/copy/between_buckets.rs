@@ -53,7 +53,7 @@ impl CopyContext<'_> {
         to: ObjectPath<'_>,
     ) -> Result<u64, Failure> {
         let path = format!("s3://{}/{}", from.0, from.1);
-        let (_, source) = stat::head(self.client, &path, None).await?;
+        let (_, source) = stat::head(self.client, "cp", &path, None).await?;
         let text = |name: &str| source.get(name).and_then(|value| value.to_str().ok());
         let size = text("content-length").and_then(|size| size.parse::<u64>().ok());
         let (size, etag) = size.zip(text("etag")).ok_or_else(|| {

@@ -209,7 +209,7 @@ impl CopyArgs {
         let size = match source {
             Local(file) => size_of(file)?,
             Remote { .. } => {
-                let (_, headers) = stat::head(client, &path, None).await?;
+                let (_, headers) = stat::head(client, "cp", &path, None).await?;
                 headers
                     .get("content-length")
                     .and_then(|length| length.to_str().ok()?.parse().ok())

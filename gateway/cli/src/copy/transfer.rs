@@ -56,7 +56,8 @@ impl FileCopy {
                     content_type,
                     no_overwrite: false,
                     if_match: None,
-                    lasting: None,
+                    key_value: None,
+                    ttl: None,
                     bar: bar.clone(),
                 };
                 Ok(upload.file(Arc::new(file), size).await?.0)

@@ -1,7 +1,10 @@
 //! One function per key-value RPC. Each reads a message, calls `minikv_service::kv`, and builds the
 //! response.
 
+use axum::body::Body;
+use axum::http::Response;
 use bytes::Bytes;
+use futures::stream;
 use minikv_proto::kv::{
     BatchRequest, BatchResponse, DeleteRequest, DeleteResponse, GetManyRequest, GetManyResponse,
     GetRequest, GetResponse, Item, PutRequest, PutResponse, RangeRequest, RangeResponse,
@@ -11,8 +14,8 @@ use minikv_service::kv::{self, KeyName, KvCallError, KvErrorKind};
 use minikv_service::ops;
 use minikv_service::tenancy::request_memory::MemoryNeed;
 
-use super::Call;
 use super::message::{checks, headers, outcome, replaces, revision, ttl, writes};
+use super::{Call, streamed};
 use crate::kv::KvErrorResponse;
 use crate::kv::call_record::KvKeyRecord;
 
@@ -25,17 +28,17 @@ const MAX_READ: u64 = 11 << 18;
 
 type Done<T> = Result<T, KvErrorResponse>;
 
-pub async fn get(call: Call, asked: GetRequest) -> Done<GetResponse> {
+pub async fn get(call: Call, asked: GetRequest) -> Done<Response<Body>> {
     let name = call.about(&asked.key)?;
     let get = kv::Get::whole(name.clone());
-    let (head, value) = match asked.without_value {
+    let (head, value, ttl) = match asked.without_value {
         true => {
             call.told.lock().api = "HeadObject";
-            let head = kv::head(call.ops(), &call.caller, get).await?;
-            (head, Bytes::new())
+            let (head, ttl) = kv::head_with_ttl(call.ops(), &call.caller, get).await?;
+            (head, Bytes::new(), ttl)
         }
         false => {
-            let found = kv::get(call.ops(), &call.caller, get).await?;
+            let (found, ttl) = kv::get_with_ttl(call.ops(), &call.caller, get).await?;
             let size = found.head.size;
             if size > MAX_VALUE {
                 let what = format!(
@@ -51,16 +54,22 @@ pub async fn get(call: Call, asked: GetRequest) -> Done<GetResponse> {
                     .await
                     .map_err(KvCallError::from)?;
             }
-            (found.head.clone(), found.collect(&name).await?)
+            (found.head.clone(), found.collect(&name).await?, ttl)
         }
     };
-    Ok(GetResponse {
+    let message = GetResponse {
         revision: head.revision.to_string(),
         value,
         size: head.size,
         content_type: head.headers.content_type.unwrap_or_default(),
         modified_ms: head.modified_ms,
-    })
+    };
+    let mut response = streamed(stream::iter([Ok(message)]));
+    if let Some(ttl) = ttl {
+        let ms = ttl.as_millis() as u64;
+        response.headers_mut().insert("minikv-ttl-ms", ms.into());
+    }
+    Ok(response)
 }
 
 pub async fn get_many(call: Call, asked: GetManyRequest) -> Done<GetManyResponse> {

@@ -103,7 +103,7 @@ impl Services {
             let state = self.state.clone();
             let path = request.uri().path();
             match path.strip_prefix(KEYS).unwrap_or_default() {
-                "Get" => with_one(state, request, "GetObject", calls::get).await,
+                "Get" => answered(state, request, "GetObject", calls::get).await,
                 "GetMany" => with_one(state, request, "GetObjects", calls::get_many).await,
                 "Range" => with_one(state, request, "ListObjectsV2", calls::range).await,
                 "Put" => with_one(state, request, "PutObject", calls::put).await,
@@ -112,6 +112,15 @@ impl Services {
                 "Batch" => with_one(state, request, "PutObjects", calls::batch).await,
                 "Transact" => with_one(state, request, "PutObjects", calls::transact).await,
                 "Watch" => answered(state, request, "ListenBucketNotification", watch::watch).await,
+                "WatchValues" => {
+                    answered(
+                        state,
+                        request,
+                        "ListenBucketNotification",
+                        watch::with_values,
+                    )
+                    .await
+                }
                 _ => {
                     let mut response = no_such_call(path);
                     *response.status_mut() = StatusCode::NOT_IMPLEMENTED;

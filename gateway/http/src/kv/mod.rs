@@ -183,10 +183,18 @@ pub async fn get(State(state): State<Arc<HttpState>>, request: Request) -> Respo
         call.asked.allow_parameters(&[])?;
         let get = call.asked.get()?;
         let caller = &call.asker.caller;
-        match is_head {
-            true => Ok(head_of(&kv::head(call.ops(), caller, get).await?)),
-            false => Ok(found(kv::get(call.ops(), caller, get).await?)),
+        let (mut response, ttl) = if is_head {
+            let (head, ttl) = kv::head_with_ttl(call.ops(), caller, get).await?;
+            (head_of(&head), ttl)
+        } else {
+            let (value, ttl) = kv::get_with_ttl(call.ops(), caller, get).await?;
+            (found(value), ttl)
+        };
+        if let Some(ttl) = ttl {
+            let ms = ttl.as_millis() as u64;
+            response.headers_mut().insert(kv::headers::TTL, ms.into());
         }
+        Ok(response)
     })
     .await
 }
@@ -224,7 +232,7 @@ pub struct Ranged {
     #[schemars(range(max = 1))]
     pub values: Option<u8>,
     /// Streams the changes after this position, one JSON line each. Pass a listing's `watch`, an
-    /// event's `token`, or `now`. Can be combined only with `prefix`.
+    /// event's `token`, or `now`. Can be combined only with `prefix` and `values`.
     pub watch: Option<String>,
 }
 

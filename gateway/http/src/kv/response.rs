@@ -47,13 +47,18 @@ pub struct Item {
     pub value64: Option<String>,
 }
 
+/// The fields `value` and `value64`.
+pub(super) fn text_or_base64(value: Option<Bytes>) -> (Option<String>, Option<String>) {
+    match value.map(|bytes| String::from_utf8(bytes.into())) {
+        None => (None, None),
+        Some(Ok(text)) => (Some(text), None),
+        Some(Err(other)) => (None, Some(BASE64.encode(other.as_bytes()))),
+    }
+}
+
 impl Item {
     pub fn of(item: minikv_service::kv::KvItem) -> Item {
-        let (value, value64) = match item.value.map(|bytes| String::from_utf8(bytes.into())) {
-            None => (None, None),
-            Some(Ok(text)) => (Some(text), None),
-            Some(Err(other)) => (None, Some(BASE64.encode(other.as_bytes()))),
-        };
+        let (value, value64) = text_or_base64(item.value);
         Item {
             key: item.name.to_string(),
             revision: Some(item.revision.to_string()),

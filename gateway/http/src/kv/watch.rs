@@ -19,11 +19,12 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use minikv_service::kv::{Event, Events, Watch};
+use minikv_service::kv::{Event, ValueWatch, Watch};
 use minikv_service::ops::UnboundedResponse;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::response::text_or_base64;
 use super::{KvErrorResponse, KvHttpCall};
 use crate::error_body::Why as Said;
 
@@ -66,16 +67,45 @@ impl From<Event> for Line {
     }
 }
 
-fn lines_of(events: Events) -> Vec<Line> {
-    let mut lines: Vec<Line> = events.events.into_iter().map(Line::from).collect();
-    if lines.is_empty() {
-        lines.push(Line {
-            kind: "token".to_owned(),
-            token: Some(events.token),
-            ..Line::default()
-        });
+/// One line of a watch stream.
+#[derive(Serialize, Deserialize, JsonSchema, Default)]
+#[schemars(rename = "KeyEvent")]
+pub struct ValueLine {
+    #[serde(flatten)]
+    pub event: Line,
+    /// With `values=1`, the value of a put, if it is valid UTF-8. Absent if it exceeds 1 MiB, the key
+    /// has changed again, the caller cannot read it, or the server is short of memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// The value in base64, if it is not valid UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value64: Option<String>,
+}
+
+impl ValueLine {
+    pub fn new(event: Line, value: Option<Bytes>) -> ValueLine {
+        let (value, value64) = text_or_base64(value);
+        ValueLine {
+            event,
+            value,
+            value64,
+        }
     }
-    lines
+}
+
+fn lines_of(events: Vec<(Event, Option<Bytes>)>, token: String) -> Vec<ValueLine> {
+    if events.is_empty() {
+        let line = Line {
+            kind: "token".to_owned(),
+            token: Some(token),
+            ..Line::default()
+        };
+        return vec![ValueLine::new(line, None)];
+    }
+    events
+        .into_iter()
+        .map(|(event, value)| ValueLine::new(event.into(), value))
+        .collect()
 }
 
 /// The stream format that the client requested.
@@ -101,11 +131,12 @@ impl Form {
         }
     }
 
-    fn write(self, lines: &[Line]) -> Bytes {
+    fn write(self, lines: &[ValueLine]) -> Bytes {
         let mut out = String::new();
         for line in lines {
             // Serialization cannot fail, because the line contains only strings.
             let json = serde_json::to_string(line).unwrap_or_default();
+            let line = &line.event;
             match (self, &line.token) {
                 (Form::Lines, _) => out += &json,
                 // A browser resends the ID when it reconnects.
@@ -118,6 +149,7 @@ impl Form {
             }
             out.push('\n');
         }
+        out.shrink_to_fit();
         out.into()
     }
 }
@@ -125,7 +157,8 @@ impl Form {
 /// Responds immediately. The body continues until the client disconnects or the watch ends.
 pub async fn watch(call: KvHttpCall) -> Result<Response, KvErrorResponse> {
     let asked = &call.asked;
-    asked.allow_parameters(&["watch", "prefix"])?;
+    asked.allow_parameters(&["watch", "prefix", "values"])?;
+    let with_values = asked.flag("values")?;
     let text = |name| asked.parameter(name).unwrap_or_default();
     let headers = &call.asker.caller.request().headers;
     let form = Form::of(headers);
@@ -134,6 +167,7 @@ pub async fn watch(call: KvHttpCall) -> Result<Response, KvErrorResponse> {
     let (ops, caller) = (call.ops().clone(), &call.asker.caller);
     let prefix = text("prefix").to_owned();
     let watch = Watch::begin(&ops, caller, asked.bucket()?, prefix, token).await?;
+    let watch = ValueWatch::new(watch, with_values);
 
     let pages = stream::unfold(Some(watch), move |watch| {
         let ops = ops.clone();
@@ -141,17 +175,20 @@ pub async fn watch(call: KvHttpCall) -> Result<Response, KvErrorResponse> {
             let mut watch = watch?;
             let (lines, watch) = match watch.next(&ops).await {
                 Ok(None) => return None,
-                Ok(Some(events)) => (lines_of(events), Some(watch)),
+                Ok(Some(page)) => (
+                    page.encode(|events, token| form.write(&lines_of(events, token))),
+                    Some(watch),
+                ),
                 Err(refused) => {
                     let error = Line {
                         kind: "error".to_owned(),
                         error: Some(KvErrorResponse::from(refused).said()),
                         ..Line::default()
                     };
-                    (vec![error], None)
+                    (form.write(&[ValueLine::new(error, None)]), None)
                 }
             };
-            Some((Ok::<_, Infallible>(form.write(&lines)), watch))
+            Some((Ok::<_, Infallible>(lines), watch))
         }
     });
     let mut response = Response::new(Body::from_stream(pages.boxed()));
@@ -171,25 +208,19 @@ mod tests {
 
     #[test]
     fn event_is_encoded_as_a_json_line_or_a_server_sent_event() {
-        let events = || Events {
-            events: vec![Event {
-                kind: EventKind::Put,
-                name: KeyName::parse("kv/a\nb").unwrap(),
-                revision: Revision(2),
-                previous: Some(Revision(1)),
-                token: "T1".to_owned(),
-            }],
-            token: "T2".to_owned(),
+        let event = Event {
+            kind: EventKind::Put,
+            name: KeyName::parse("kv/a\nb").unwrap(),
+            revision: Revision(2),
+            previous: Some(Revision(1)),
+            token: "T1".to_owned(),
         };
         let json = r#"{"type":"put","key":"kv/a\nb","revision":"0000000000000002","previous":"0000000000000001","token":"T1"}"#;
-        let lines = lines_of(events());
+        let lines = lines_of(vec![(event, None)], "T2".to_owned());
         assert_eq!(Form::Lines.write(&lines), format!("{json}\n"));
         let sent = Form::ServerSentEvents.write(&lines);
         assert_eq!(sent, format!("event: put\nid: T1\ndata: {json}\n\n"));
-        let quiet = lines_of(Events {
-            events: Vec::new(),
-            ..events()
-        });
+        let quiet = lines_of(Vec::new(), "T2".to_owned());
         let quiet = Form::Lines.write(&quiet);
         assert_eq!(quiet, "{\"type\":\"token\",\"token\":\"T2\"}\n");
     }

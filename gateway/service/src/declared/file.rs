@@ -12,7 +12,16 @@ use super::{DeclaredKey, DeclaredState, DeclaredTarget};
 pub fn read(path: &Path, environment: &Environment) -> Result<DeclaredState, String> {
     let text = text_file::read(path, Syntax::Toml)
         .map_err(|cause| format!("cannot read {}: {cause}", path.display()))?;
-    let mut state = parse(&text).map_err(|why| format!("{}: {why}", path.display()))?;
+    from_text(&text, path, environment)
+}
+
+/// `path` names the text in errors, and other files are relative to it.
+pub fn from_text(
+    text: &str,
+    path: &Path,
+    environment: &Environment,
+) -> Result<DeclaredState, String> {
+    let mut state = parse(text).map_err(|why| format!("{}: {why}", path.display()))?;
     for key in &mut state.keys {
         read_secret(key, path, environment)
             .map_err(|why| format!("{}: access key {}: {why}", path.display(), key.access_key))?;

@@ -16,6 +16,7 @@
 mod default_bucket;
 mod error;
 mod get_many;
+pub mod headers;
 mod name;
 mod proto;
 mod range;
@@ -30,12 +31,12 @@ pub use error::{CurrentKeyState, KvCallError, KvErrorKind};
 pub use get_many::{GetManyError, MAX_KEYS, several};
 pub use name::KeyName;
 pub use range::{KvItem, Page, Range, range};
-pub use read::{Get, KvMetadata, KvValue, get, head};
+pub use read::{Get, KvMetadata, KvValue, get, get_with_ttl, head, head_with_ttl};
 pub use transact::{
     Check, KvMutation, KvTransactionError, KvWriteResult, MAX_BATCH, Write, batch, transact,
 };
 pub use ttl::{parse_ttl, ttl_of_ms};
-pub use watch::{Event, EventKind, Events, NOW, Watch};
+pub use watch::{Event, EventKind, Events, NOW, ValueEvents, ValueWatch, Watch};
 pub use write::{Delete, Put, Renew, WritePrecondition, content_headers, delete, put, renew};
 
 pub use crate::store::Revision;

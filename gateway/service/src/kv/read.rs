@@ -7,7 +7,7 @@ use minikv_model::object::get_plan::{GetPlan, RequestedRange};
 use minikv_model::object::record::ContentHeaders;
 
 use super::{CurrentKeyState, KeyName, KvCallError, KvErrorKind};
-use crate::ops::{self, GetObject, GetReply, ObjectHead, OpContext, OpError, Validator};
+use crate::ops::{self, GetObject, GetReply, ObjectHead, OpContext, OpError, Validator, WithTtl};
 use crate::store::{ContentBytes, Revision};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -93,21 +93,37 @@ impl KvValue {
 }
 
 pub async fn get(ctx: &OpContext, caller: &Caller, get: Get) -> Result<KvValue, KvCallError> {
+    Ok(get_with_ttl(ctx, caller, get).await?.0)
+}
+
+pub async fn get_with_ttl(
+    ctx: &OpContext,
+    caller: &Caller,
+    get: Get,
+) -> Result<WithTtl<KvValue>, KvCallError> {
     let caller = &caller.saying(CallParams::default());
     let name = get.name.clone();
-    match ops::get_object(ctx, caller, get.call()).await {
-        Ok(reply) => Ok(KvValue::of(reply)),
+    match ops::get_with_ttl(ctx, caller, get.call()).await {
+        Ok((reply, ttl)) => Ok((KvValue::of(reply), ttl)),
         Err(error) => Err(refused(ctx, caller, &name, error).await),
     }
 }
 
 /// As `get`, without the bytes.
 pub async fn head(ctx: &OpContext, caller: &Caller, get: Get) -> Result<KvMetadata, KvCallError> {
+    Ok(head_with_ttl(ctx, caller, get).await?.0)
+}
+
+pub async fn head_with_ttl(
+    ctx: &OpContext,
+    caller: &Caller,
+    get: Get,
+) -> Result<WithTtl<KvMetadata>, KvCallError> {
     let caller = &caller.saying(CallParams::default());
     let name = get.name.clone();
-    match ops::head_object(ctx, caller, get.call()).await {
-        Ok(head) => Ok(KvMetadata::of(head)),
-        Err(error) => Err(refused(ctx, caller, &name, error).await),
+    match ops::head_with_ttl(ctx, caller, get.call()).await {
+        Ok((head, ttl)) => Ok((KvMetadata::of(head.reply), ttl)),
+        Err(error) => Err(refused(ctx, caller, &name, error.into()).await),
     }
 }
 

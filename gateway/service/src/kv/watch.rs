@@ -11,17 +11,23 @@
 //!   revision. Changes that do not affect the value (tags, locks, noncurrent versions) produce no
 //!   event.
 
+use bytes::Bytes;
 use minikv_model::auth::caller::{CallParams, Caller};
 
 use super::{KeyName, KvCallError};
 use crate::ops::{
-    self, Changes, ObjectChange, ObjectWatch, OpContext, OpError, WatchObjects, WatchToken,
+    self, Changes, ObjectChange, ObjectWatch, OpContext, OpError, ValueReader, WatchObjects,
+    WatchToken,
 };
 use crate::store::{ChangeCause, ChangeKind, Revision};
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::memory_pool::Reservation;
+use crate::tenancy::page_memory::until_sent;
 
 /// A special token that requests only future changes.
 pub const NOW: &str = "now";
+/// The most events whose keys are looked up together.
+const VALUES_PER_PAGE: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EventKind {
@@ -114,6 +120,83 @@ impl Watch {
                 .filter_map(|change| event(&self.bucket, change))
                 .collect(),
             token: token.to_string(),
+        }))
+    }
+}
+
+/// A reader of events that can add their values.
+pub struct ValueWatch {
+    watch: Watch,
+    values: Option<ValueReader>,
+    /// The rest of a page, which is delivered in several.
+    pending: Option<Events>,
+}
+
+/// Like `Events`, with the values.
+pub struct ValueEvents {
+    events: Vec<(Event, Option<Bytes>)>,
+    token: String,
+    memory: Option<Reservation>,
+}
+
+impl ValueEvents {
+    /// Encodes the events and the token after them. The result holds their memory until it is sent.
+    pub fn encode(
+        self,
+        encode: impl FnOnce(Vec<(Event, Option<Bytes>)>, String) -> Bytes,
+    ) -> Bytes {
+        let bytes = encode(self.events, self.token);
+        match self.memory {
+            Some(memory) => until_sent(bytes, memory),
+            None => bytes,
+        }
+    }
+}
+
+impl ValueWatch {
+    pub fn new(watch: Watch, with_values: bool) -> ValueWatch {
+        ValueWatch {
+            watch,
+            values: with_values.then(ValueReader::default),
+            pending: None,
+        }
+    }
+
+    /// As `Watch::next`.
+    pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<ValueEvents>, KvCallError> {
+        let page = match self.pending.take() {
+            Some(_) if self.watch.watch.has_expired(ctx) => None,
+            Some(page) => Some(page),
+            None => self.watch.next(ctx).await?,
+        };
+        let Some(mut page) = page else {
+            return Ok(None);
+        };
+        let (values, memory) = match &mut self.values {
+            None => (vec![None; page.events.len()], None),
+            Some(reader) => {
+                let keys: Vec<_> = page
+                    .events
+                    .iter()
+                    .take(VALUES_PER_PAGE)
+                    .map(|event| (&*event.name.key, event.revision))
+                    .collect();
+                let read = Box::pin(reader.read(ctx, &self.watch.watch, &keys)).await;
+                read.map_err(|error| refused(error, &self.watch.bucket))?
+            }
+        };
+        let events: Vec<_> = page.events.drain(..values.len()).zip(values).collect();
+        let token = match events.last() {
+            Some((last, _)) if !page.events.is_empty() => {
+                self.pending = Some(page);
+                last.token.clone()
+            }
+            _ => page.token,
+        };
+        Ok(Some(ValueEvents {
+            events,
+            token,
+            memory,
         }))
     }
 }

@@ -48,13 +48,19 @@ pub type VersionResult<T> = Result<VersionReply<T>, VersionError>;
 #[derive(Debug)]
 pub struct VersionReply<T> {
     pub reply: T,
+    /// Set by reads, so that only keys with a TTL pay for looking it up.
+    pub(super) has_ttl: bool,
     pub imported: Option<Box<ImportFacts>>,
 }
 
 impl<T> VersionReply<T> {
     pub(super) fn new(reply: T, version: &Version) -> VersionReply<T> {
         let imported = ImportFacts::from_version(version);
-        VersionReply { reply, imported }
+        VersionReply {
+            reply,
+            has_ttl: version.new.ttl.is_some(),
+            imported,
+        }
     }
 
     /// The ID by which clients know the version that the reply calls `name`.

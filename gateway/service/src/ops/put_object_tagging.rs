@@ -80,7 +80,11 @@ async fn attempt(
                 }
             }
             let reply = VersionName::written(bucket, &written);
-            Ok(VersionReply { reply, imported })
+            Ok(VersionReply {
+                reply,
+                has_ttl: false,
+                imported,
+            })
         }
         // The ACL or the tags changed meanwhile.
         Err(KvError::Refused(Refusal::PreconditionFailed)) => Err(OpError::Replaced.into()),

@@ -123,7 +123,7 @@ pub struct Changes {
 
 /// An active watch on a bucket's changes.
 pub struct ObjectWatch {
-    caller: Caller,
+    pub(super) caller: Caller,
     asked: BucketRef,
     id: BucketId,
     follower: Follower,
@@ -200,8 +200,7 @@ impl ObjectWatch {
             },
         };
         self.fit_into_memory(ctx, &mut followed, objects.is_some());
-        let ends = self.caller.principal().ends_ms();
-        if ends.is_some_and(|ends| ends <= ctx.now_ms()) {
+        if self.has_expired(ctx) {
             return Ok(None);
         }
         let caller = self.caller.again();
@@ -228,6 +227,11 @@ impl ObjectWatch {
             changes,
             token: self.token(self.follower.token().clone()),
         }))
+    }
+
+    pub(crate) fn has_expired(&self, ctx: &OpContext) -> bool {
+        let ends = self.caller.principal().ends_ms();
+        ends.is_some_and(|ends| ends <= ctx.now_ms())
     }
 
     /// Reserves memory for a large page. If there is none, most of its changes are read again later.
@@ -262,7 +266,7 @@ impl ObjectWatch {
 
     /// Authorizes the watch. Retries, because the directory can be unavailable until another node
     /// takes over.
-    async fn open<'a>(
+    pub(super) async fn open<'a>(
         &self,
         ctx: &'a OpContext,
         caller: &'a Caller,

@@ -32,7 +32,7 @@ use crate::tenancy::identity::change::ChangeError;
 use crate::tenancy::identity::sealed::Sealed;
 
 const TABLE: SharedTable = SharedTable::Sites;
-const DEFAULT_REGION: &str = "us-east-1";
+pub(crate) const DEFAULT_REGION: &str = "us-east-1";
 
 /// A site definition as submitted by root.
 #[derive(Clone, Default)]
@@ -51,7 +51,7 @@ pub struct NewSite {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Site {
     endpoint: String,
-    region: String,
+    pub(crate) region: String,
     access_key: String,
     secret_key: Sealed,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -270,7 +270,7 @@ impl Outbound {
                 && !is_forced
             {
                 return Err(ChangeError::InUse(format!(
-                    "the bucket {bucket} is replicated to the site {name}. Remove its rules first (aws s3api delete-bucket-replication), or stop replication immediately with --force"
+                    "the bucket {bucket} is replicated to the site {name}. Remove its rules first (minikv replication remove), or stop replication immediately with --force"
                 )));
             }
             let key = Bytes::copy_from_slice(name.as_bytes());

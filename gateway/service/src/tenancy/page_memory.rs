@@ -48,6 +48,14 @@ impl PageMemory {
             .ok_or(NoMemory)
     }
 
+    pub(crate) fn try_reserve_for_values(
+        &self,
+        tenant: TenantId,
+        bytes: u64,
+    ) -> Option<Reservation> {
+        self.watches.try_reserve((tenant, Purpose::Download), bytes)
+    }
+
     pub(crate) fn try_reserve_for_watch(
         &self,
         tenant: TenantId,

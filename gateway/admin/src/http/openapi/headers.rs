@@ -1,4 +1,4 @@
-//! Request headers: name, description and value pattern.
+//! Headers: name, description and value pattern.
 
 /// Matches a revision in ETag form, or `*`.
 const TAG: &str = r#"^("[0-9a-f]{16}"|\*)$"#;
@@ -27,4 +27,9 @@ pub const OF_PAGES: &[(&str, &str, &str)] = &[(
     minikv_service::tenancy::paging::PAGE,
     "Requests one page: `first`, or the previous response's x-minikv-next-page, until that is `end`",
     "^(first|p([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?)$",
+)];
+pub const OF_VALUES: &[(&str, &str, &str)] = &[(
+    minikv_service::kv::headers::TTL,
+    "The remaining time to live in milliseconds, if the key has one",
+    "^[0-9]+$",
 )];

@@ -31,6 +31,8 @@ pub(super) struct Operation {
     /// Path parameters that accept only certain values.
     places: [Option<(&'static str, SchemaOf)>; 2],
     headers: Headers,
+    response_headers: Headers,
+    accepts_basic: bool,
     body: Option<SchemaOf>,
     /// Whether the body is arbitrary bytes.
     takes_bytes: bool,
@@ -54,6 +56,8 @@ pub(super) const fn operation(id: &'static str, about: &'static str) -> Operatio
         needs: &[],
         places: [None; 2],
         headers: &[],
+        response_headers: &[],
+        accepts_basic: false,
         body: None,
         takes_bytes: false,
         answer: None,
@@ -103,6 +107,16 @@ impl Operation {
 
     pub(super) const fn headers(mut self, headers: Headers) -> Operation {
         self.headers = headers;
+        self
+    }
+
+    pub(super) const fn returns(mut self, headers: Headers) -> Operation {
+        self.response_headers = headers;
+        self
+    }
+
+    pub(super) const fn accepts_basic(mut self) -> Operation {
+        self.accepts_basic = true;
         self
     }
 
@@ -178,6 +192,9 @@ impl Operation {
         if self.takes_bytes {
             described["requestBody"] = json!({ "content": { "application/octet-stream": {} } });
         }
+        if self.accepts_basic {
+            described["security"] = json!([{ "signature": [] }, { "secret": [] }, { "token": [] }]);
+        }
         let who = match permission {
             Permission::Public | Permission::Metrics => {
                 described["security"] = json!([]);
@@ -222,6 +239,10 @@ impl Operation {
             // These have no body.
             if ![204, 304].contains(status) {
                 done["content"] = content.clone();
+                for (name, about, pattern) in self.response_headers {
+                    let schema = json!({ "type": "string", "pattern": pattern });
+                    done["headers"][name] = json!({ "description": about, "schema": schema });
+                }
             }
             all.insert(status.to_string(), done);
         }

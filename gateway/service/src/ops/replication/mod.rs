@@ -26,6 +26,7 @@ mod resync;
 mod rules;
 mod runner;
 mod send;
+mod setup;
 mod status;
 mod tries;
 mod worker;
@@ -41,7 +42,8 @@ pub use rules::{
     put_bucket_replication,
 };
 pub use runner::run;
-pub use status::{LinkLine, dismiss_failures, link_page, links, start_resync};
+pub use setup::{ReplicationChange, RuleSelection, add_replication, remove_replication};
+pub use status::{LinkLine, dismiss_failures, first_links, link_page, links, start_resync};
 use tokio::sync::Notify;
 
 use crate::ops::OpContext;

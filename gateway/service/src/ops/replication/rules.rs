@@ -120,7 +120,10 @@ pub async fn put_bucket_replication(
     Ok(())
 }
 
-fn site_error(error: ChangeError, Destination { site, bucket }: &Destination) -> OpError {
+pub(super) fn site_error(
+    error: ChangeError,
+    Destination { site, bucket }: &Destination,
+) -> OpError {
     match error {
         ChangeError::NotFound(_) => OpError::Request(format!(
             "There is no site {site}. An administrator can add it: minikv site add {site} --endpoint URL --access-key KEY --secret-key-file FILE"
@@ -132,7 +135,7 @@ fn site_error(error: ChangeError, Destination { site, bucket }: &Destination) ->
 
 /// Rejects a destination that does not support versions or that replicates to `own` (this store and
 /// bucket). Returns the destination's store ID, if it reports one.
-async fn ask_destination(
+pub(super) async fn ask_destination(
     ctx: &OpContext,
     to: &Destination,
     tenant: TenantId,

@@ -1,0 +1,51 @@
+//! `minikv replication add` and `remove`.
+
+use super::side::until;
+use super::signed::Key;
+use super::{NO_MARKERS, Pair, document, rule};
+use crate::groups::{cli, rejected};
+
+#[test]
+fn one_command_replicates_an_unversioned_bucket_to_a_new_one() {
+    let pair = Pair::start();
+    let dir = pair.here.home.path();
+    pair.here.put("/demo/old", "1");
+    let ann = Key::of_new_user(dir, "ann", "readwrite");
+    let add = "replication add demo --to away:copy";
+    let as_ann = format!(
+        "{add} --access-key {} --secret-key {}",
+        ann.access_key, ann.secret_key
+    );
+    rejected(dir, &as_ann, "must exist");
+    rejected(dir, "replication add demo --to none", "minikv site add");
+    assert_eq!(cli(dir, "bucket versioning demo"), "off\n");
+
+    assert!(cli(dir, add).contains("created away:copy"));
+    assert!(cli(dir, &as_ann).starts_with("an existing rule"));
+    pair.here.put("/demo/new", "2");
+    for path in ["/copy/old", "/copy/new"] {
+        until("the object is replicated", || {
+            let (status, body) = pair.there.s3("GET", path, "");
+            (status == 200).then_some(()).ok_or(body)
+        });
+    }
+    cli(dir, "policy detach readwrite --user ann");
+    rejected(dir, &as_ann.replacen("add", "remove", 1), "AccessDenied");
+}
+
+#[test]
+fn adding_and_removing_keeps_the_other_rules() {
+    let pair = Pair::start();
+    let dir = pair.here.home.path();
+    let rules = || pair.here.s3("GET", "/photos?replication", "");
+    let own = rule("own", 1, "<Prefix>a/b/</Prefix>", NO_MARKERS, "away");
+    pair.here.put("/photos?replication", &document(&own));
+    let before = rules();
+    cli(dir, "replication add photos --to away --prefix a/");
+    assert_eq!(rules().1.matches("<Rule>").count(), 2);
+    pair.here.put("/photos?replication", &rules().1);
+    cli(dir, "replication remove photos --to away --prefix a/");
+    assert_eq!(rules(), before);
+    cli(dir, "replication remove photos --to away");
+    assert_eq!(rules().0, 404);
+}
