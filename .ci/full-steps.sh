@@ -88,6 +88,8 @@ step build-447e5fb full 30 release
 step_build_447e5fb() { build_commit 447e5fb; }
 step build-fe3897d full 30 release
 step_build_fe3897d() { build_commit fe3897d; }
+step build-c91887e full 30 release
+step_build_c91887e() { build_commit c91887e; }
 
 step upgrade-with-drives full 30 build-fe3897d
 step_upgrade_with_drives() {
@@ -119,6 +121,12 @@ step_unequal_drives() { MINIKV_UNEQUAL_SEEDS=0..300 simulation_tests --ignored d
 step accidents-overload full 30 simulator
 step_accidents_overload() { accident_tests --full overload:; }
 
+step alerts full 5
+step_alerts() { compat-tests/observability/alerts.sh; }
+
+step accidents-summary full 20 simulator
+step_accidents_summary() { accident_tests --full --jobs 2 usable: summary:; }
+
 step accidents-rates full 15 simulator
 step_accidents_rates() { accident_tests --full rates:; }
 
@@ -141,6 +149,9 @@ step_accidents_pages() { accident_tests --full --jobs 1 pages: idle:; }
 
 step accidents-queues full 30 simulator
 step_accidents_queues() { accident_tests --full --jobs 1 queues: backups:; }
+
+step accidents-schedules full 10 simulator
+step_accidents_schedules() { accident_tests --full backups_scheduled:; }
 
 step accidents-tables full 30 simulator
 step_accidents_tables() { accident_tests --full --jobs 1 tables:; }
@@ -173,6 +184,9 @@ step_signatures() {
   MINIKV_CHANGES=1000000 process_tests --include-ignored changed_requests::
   SIGNED_REQUESTS=10000 client_tests signatures
 }
+
+step console-everyday full 30 release
+step_console_everyday() { compat-tests/console/run.sh "$minikv" everyday screens; }
 
 step console-phone full 30 release
 step_console_phone() { PROFILES=phone compat-tests/console/run.sh "$minikv"; }
@@ -223,6 +237,18 @@ step kubernetes full 30 release
 step_kubernetes() {
   compat-tests/containers/run.sh --must "$minikv"
   compat-tests/helm/kubernetes.sh --must "$minikv"
+}
+
+step chart-scaling full 30 build-c91887e
+step_chart_scaling() {
+  local tools=$cache/control-plane work
+  [ -x "$tools/bin/helm" ] ||
+    micromamba create -y -q -p "$tools" -c conda-forge kubernetes-{server,client}=1.34.3 kubernetes-helm=3.19.0 etcd >/dev/null
+  work=$(mktemp -d)
+  git archive c91887e packaging/helm/minikv | tar -x -C "$work"
+  PATH=$tools/bin:$PATH with_clients python compat-tests/helm/sandbox.py "$work/sandbox" "$minikv" "$CARGO_TARGET_DIR/c91887e/release/minikv" \
+    python compat-tests/helm/scaling.py "$work/packaging/helm/minikv"
+  rm -r "$work"
 }
 
 step minio-setups full 30 release

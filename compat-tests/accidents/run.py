@@ -17,7 +17,7 @@ from .lab import Lab, Unsupported, isolate
 from .objects import in_parallel
 
 # Those with the longest tests come first.
-TOPICS = ["growth", "scans", "pages", "idle", "queues", "backups", "restores", "clocks", "healing", "garbage", "space", "drives", "mirror", "direct", "snapshots", "links", "strays", "tables", "limits", "overload", "rates"]
+TOPICS = ["growth", "scans", "pages", "idle", "queues", "backups", "backups_scheduled", "restores", "clocks", "healing", "garbage", "space", "drives", "mirror", "direct", "snapshots", "links", "strays", "tables", "limits", "overload", "rates", "usable", "summary"]
 EXIT_SKIPPED = 77
 
 

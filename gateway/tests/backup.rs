@@ -276,6 +276,52 @@ fn only_the_root_key_itself_can_take_a_backup() {
 }
 
 #[test]
+fn backups_and_verifications_are_recorded_across_restarts() {
+    let store = Store::start();
+    let doctor = |store: &Store| text(&run(store.dir(), &["doctor"]).stdout);
+    assert!(doctor(&store).contains("no backup of this store is recorded"));
+    store.json("backup vault");
+    store.json("backup ./vault/ --verify");
+    drop(store.server);
+    let store = Store::start_in(store.home);
+    assert!(doctor(&store).contains("/vault, verified"));
+    store.json("backup vault --forget");
+    assert_eq!(store.fails("backup vault --forget").0, 3);
+}
+
+#[test]
+fn backup_warns_about_an_unmounted_disk_and_the_stores_own() {
+    let store = Store::start();
+    let warning = |place| {
+        let done = run(store.dir(), &["backup", place]);
+        assert!(done.status.success(), "{done:?}");
+        text(&done.stderr)
+    };
+    assert!(warning("mnt/usb/minikv").contains("mnt/usb did not exist"));
+    assert!(!warning("mnt/usb/minikv").contains("mounted"));
+    std::os::unix::fs::symlink("minikv-data", store.dir().join("link")).unwrap();
+    if !process::five_nodes::skips("writes into the data directory") {
+        assert!(warning("link/vault").contains("would be lost with it"));
+    }
+}
+
+#[test]
+fn scheduled_backup_replaces_damage_but_not_a_vanished_destination() {
+    let (store, scheduled) = (Store::start(), "backup vault --every 1d --once --keep 1");
+    store.put("demo/a", &value(1, 1 << 20));
+    store.json("backup vault");
+    let pack = store.vault().into_iter().max_by_key(len).unwrap();
+    fs::write(&pack, value(2, len(&pack) as usize)).unwrap();
+    assert_eq!(store.json(scheduled)["verified"], true);
+    assert!(!pack.exists());
+    assert_eq!(store.json(scheduled)["verified"], false);
+
+    fs::remove_dir_all(store.dir().join("vault")).unwrap();
+    assert!(store.fails(scheduled).1.contains("has vanished"));
+    assert!(!store.dir().join("vault").exists());
+}
+
+#[test]
 fn restore_never_overwrites_a_store_or_other_files() {
     let store = Store::start();
     store.json("backup vault");

@@ -27,14 +27,17 @@ pub(crate) fn number(table: SharedTable) -> u8 {
     }
 }
 
+/// The table whose only row records the store's backups.
+pub(crate) const BACKUPS: u8 = 12;
+
 impl Router {
     pub(crate) async fn shared_row(
         &self,
-        table: SharedTable,
+        table: u8,
         key: &[u8],
     ) -> Result<Option<SharedRow>, KvError> {
         let directory = self.directory()?;
-        let found = directory.query(|view| read::opaque(view, number(table), key));
+        let found = directory.query(|view| read::opaque(view, table, key));
         Ok(found.await?.map(|row| SharedRow {
             revision: row.revision,
             value: row.value,
@@ -53,13 +56,13 @@ impl Router {
     /// Returns false if the row has been changed since `revision`.
     pub(crate) async fn put_shared_row(
         self: &Arc<Self>,
-        table: SharedTable,
+        table: u8,
         key: Bytes,
         revision: u64,
         value: Option<Bytes>,
     ) -> Result<bool, KvError> {
         let body = Body::PutOpaque(wire::PutOpaque {
-            table: u32::from(number(table)),
+            table: u32::from(table),
             key,
             value,
             revision,

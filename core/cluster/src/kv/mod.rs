@@ -63,6 +63,7 @@ use crate::chunk::get::ThrottleCheck;
 pub use crate::directory::identity::IdentityView;
 pub use crate::directory::lookup::BucketSelection;
 pub use crate::directory::pages::{DirectoryPage, IdentityRange, ListWindow};
+use crate::directory::tables;
 use crate::shard::router::Router;
 use crate::store::LocalStore;
 pub use crate::store::index_catalog::{DirectoryIndex, IndexTerm};
@@ -392,7 +393,7 @@ impl Kv {
         table: SharedTable,
         key: &'a [u8],
     ) -> BoxFuture<'a, Result<Option<SharedRow>, KvError>> {
-        Box::pin(async move { self.router().shared_row(table, key).await })
+        Box::pin(async move { self.router().shared_row(tables::number(table), key).await })
     }
 
     /// All keys and values of a table, sorted by key.
@@ -409,8 +410,22 @@ impl Kv {
         revision: u64,
         value: Option<Bytes>,
     ) -> Result<bool, KvError> {
-        let router = self.router();
+        let (router, table) = (self.router(), tables::number(table));
         router.put_shared_row(table, key, revision, value).await
+    }
+
+    /// Like `shared_row`, for the record of backups.
+    #[doc(hidden)]
+    pub fn backup_record(&self) -> BoxFuture<'_, Result<Option<SharedRow>, KvError>> {
+        Box::pin(async move { self.router().shared_row(tables::BACKUPS, b"record").await })
+    }
+
+    /// Like `put_shared_row`, for the record of backups.
+    #[doc(hidden)]
+    pub async fn put_backup_record(&self, revision: u64, value: Bytes) -> Result<bool, KvError> {
+        self.router()
+            .put_shared_row(tables::BACKUPS, "record".into(), revision, Some(value))
+            .await
     }
 
     /// The store's unique ID: 32 hex digits, identical on all nodes and never changed.

@@ -51,7 +51,7 @@ pub struct BackedUpGroup {
     pub digest: String,
 }
 
-fn failed(error: &KvError) -> Response {
+pub(super) fn failed(error: &KvError) -> Response {
     let (status, code) = match error {
         KvError::Damaged(_) => (StatusCode::INTERNAL_SERVER_ERROR, "Damaged"),
         _ => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),

@@ -1,7 +1,7 @@
 //! A backup destination: files in a directory, or objects in a bucket.
 //!
 //! Always true: a file is written atomically, and is durable when `write` returns. In a directory,
-//! only its owner can read it.
+//! only its owner can read it, and only `create` makes the destination itself.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -17,8 +17,10 @@ use minikv_model::config::Environment;
 use minikv_server::atomic_file;
 
 use super::bucket::{BackupBucket, BackupBucketArgs};
+use super::manifest::FINISHED;
 use crate::connection::ServerConnection;
 use crate::exit::{Exit, Failure};
+use crate::output::visible;
 
 /// Maximum number of bytes read or decompressed from one file. A manifest takes 4 MB per TB of
 /// objects.
@@ -45,7 +47,11 @@ impl std::fmt::Display for BackupDestination {
 }
 
 pub fn damaged(file: &str, how: impl std::fmt::Display) -> Failure {
-    let mut failure = Failure::new(Exit::Failure, format!("{file} of the backup {how}"));
+    damage_failure(format!("{file} of the backup {how}"))
+}
+
+pub fn damage_failure(what: String) -> Failure {
+    let mut failure = Failure::new(Exit::Failure, what);
     failure.code = Some(DAMAGED.to_owned());
     failure
 }
@@ -86,11 +92,33 @@ impl BackupDestination {
         }
     }
 
+    /// Its name in the server's record. Links are not resolved, so that the name stays the same
+    /// while the disk is missing.
+    pub fn label(&self) -> String {
+        visible(&match self {
+            BackupDestination::Dir(dir) => {
+                let path = std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
+                path.components().as_path().display().to_string()
+            }
+            BackupDestination::Bucket(bucket) => {
+                format!("{}/{}/{}", bucket.endpoint, bucket.name, bucket.prefix)
+            }
+        })
+    }
+
+    pub async fn create(&self) -> Result<(), Failure> {
+        match self {
+            BackupDestination::Bucket(_) => Ok(()),
+            BackupDestination::Dir(dir) => on_file("create", dir.join(FINISHED), make_dir).await,
+        }
+    }
+
     pub async fn write(&self, file: &str, bytes: Bytes) -> Result<(), Failure> {
         match self {
             BackupDestination::Bucket(bucket) => bucket.write(file, bytes).await,
             BackupDestination::Dir(dir) => {
-                on_file("write", dir.join(file), move |at| write(at, bytes)).await
+                let marker = dir.join(FINISHED);
+                on_file("write", dir.join(file), move |at| write(&marker, at, bytes)).await
             }
         }
     }
@@ -140,7 +168,7 @@ async fn on_file<T: Send + 'static>(
     .await
 }
 
-fn parent(path: &Path) -> &Path {
+pub fn parent(path: &Path) -> &Path {
     let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
 }
@@ -155,7 +183,12 @@ fn make_dir(dir: &Path) -> io::Result<()> {
     File::open(parent(dir))?.sync_all()
 }
 
-fn write(path: &Path, bytes: Bytes) -> io::Result<()> {
+/// `marker` is inside the destination, because a mount point remains when its disk is unmounted.
+fn write(marker: &Path, path: &Path, bytes: Bytes) -> io::Result<()> {
+    if !marker.try_exists()? {
+        let what = "the destination has vanished; check that its disk is mounted";
+        return Err(io::Error::new(ErrorKind::NotFound, what));
+    }
     make_dir(parent(path))?;
     atomic_file::write_buffer(path.into(), bytes, 0o600)
 }

@@ -8,6 +8,7 @@ use minikv_admin::http::backups::BackedUpStore;
 use minikv_base::env::{clock, random};
 use minikv_model::object::dates;
 use minikv_model::object::etag::hex;
+use minikv_node::ClusterVersion;
 use serde::{Deserialize, Serialize};
 
 use super::destination::{BackupDestination, MAX_FILE_BYTES, damaged};
@@ -160,6 +161,18 @@ impl Manifest {
     }
 }
 
+/// Fails for a store whose rows may refer to kinds of data that this build would overlook.
+pub fn check_version(store: &BackedUpStore) -> Result<(), Failure> {
+    let (version, newest) = (store.cluster_version, ClusterVersion::NEWEST.0);
+    if version <= newest {
+        return Ok(());
+    }
+    let what = format!(
+        "the store has cluster version {version}, but this minikv supports only up to {newest}, and could miss some of its data"
+    );
+    Err(Failure::new(Exit::Precondition, what).fix("use a minikv that is as new as the server"))
+}
+
 pub fn file(folder: &str, name: &str) -> String {
     format!("{folder}/{name}{ENDING}")
 }
@@ -218,7 +231,22 @@ pub fn decompress(file: &str, packed: &[u8]) -> Result<Bytes, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::is_data;
+    use super::*;
+
+    #[test]
+    fn store_with_a_newer_cluster_version_is_refused() {
+        let newest = ClusterVersion::NEWEST.0;
+        let accepted = [1, newest, newest + 1].map(|cluster_version| {
+            let store = BackedUpStore {
+                cluster: String::new(),
+                cluster_version,
+                groups: Vec::new(),
+                keyring: None,
+            };
+            check_version(&store).is_ok()
+        });
+        assert_eq!(accepted, [true, true, false]);
+    }
 
     #[test]
     fn foreign_files_are_not_mistaken_for_backup_files() {

@@ -14,16 +14,21 @@
 
 mod bucket;
 mod destination;
+pub(crate) mod history;
+mod job;
+mod location;
 mod manifest;
 mod page;
 mod prune;
 pub mod restore;
+mod schedule;
 mod source;
 mod space;
 mod take;
 mod verify;
 
 use std::num::NonZeroUsize;
+use std::time::Duration;
 
 use clap::Args;
 use indicatif::BinaryBytes;
@@ -31,10 +36,11 @@ use minikv_model::config::Environment;
 
 use self::bucket::BackupBucketArgs;
 use self::destination::BackupDestination;
+use self::job::BackupJob;
 use self::manifest::{FINISHED, Manifest};
-use super::client::CliClient;
-use super::connection::{ConnectionArgs, Prefer, ServerConnection};
-use super::exit::{Exit, Failure};
+use super::access_key::seconds;
+use super::connection::ConnectionArgs;
+use super::exit::Failure;
 use super::output::Output;
 
 #[derive(Args, Debug)]
@@ -43,6 +49,7 @@ A backup is a point-in-time copy of the whole store or cluster: objects, version
 
 Examples:
   minikv backup /mnt/backup --keep 30
+  minikv backup /mnt/backup --every 6h --keep 28
   minikv backup s3://vault/minikv --store-endpoint https://s3.example.org --store-profile vault
   minikv backup /mnt/backup --list
   # Check every byte of the latest backup
@@ -56,6 +63,18 @@ pub struct BackupArgs {
     /// Copy everything instead of reusing files from earlier backups
     #[arg(long, conflicts_with_all = ["list", "verify"])]
     full: bool,
+    /// Keep running, and back up at this interval, such as 6h. The server reports missed backups as overdue
+    #[arg(long, value_name = "DURATION", value_parser = seconds, conflicts_with_all = ["list", "verify"])]
+    every: Option<u64>,
+    /// With --every, exit after one run; for a timer that starts the command at that interval
+    #[arg(long, requires = "every", conflicts_with_all = ["list", "verify", "forget"])]
+    once: bool,
+    /// With --every, verify a new backup if the last verification is this old
+    #[arg(long, value_name = "DURATION", value_parser = seconds, default_value = "7d", requires = "every", conflicts_with_all = ["list", "verify", "forget"])]
+    verify_every: u64,
+    /// Make the server stop monitoring this destination; no backup is deleted
+    #[arg(long, conflicts_with_all = ["list", "verify", "name", "every", "keep", "full"])]
+    forget: bool,
     /// List existing backups instead of creating one
     #[arg(long, conflicts_with = "verify")]
     list: bool,
@@ -72,47 +91,32 @@ pub struct BackupArgs {
 }
 
 pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
-    let environment = Environment::of_process();
-    let place = BackupDestination::find(&args.place, &args.bucket, &environment)?;
+    let find = || BackupDestination::find(&args.place, &args.bucket, &Environment::of_process());
+    if args.forget {
+        // The URL that `doctor` shows needs no credentials, which may be gone.
+        let is_url = matches!(args.place.split_once("://"), Some(("http" | "https", _)));
+        let label = if is_url {
+            args.place.clone()
+        } else {
+            find()?.label()
+        };
+        return history::forget(&args.target.connection()?, label, output).await;
+    }
+    let place = find()?;
     if args.list {
         return list(&place, output).await;
     }
+    let mut job = BackupJob::new(&args, &place, output);
     if args.verify {
-        return verify::run(&place, args.name.as_deref(), output).await;
+        let backup = Manifest::chosen(&place, args.name.as_deref()).await?;
+        job.verify(&backup).await?;
+        let (name, size) = (&backup.name, BinaryBytes(backup.bytes()));
+        let text = || format!("backup {name} is intact: {size} of objects were read and checked");
+        return output.answer(text, || backup.json());
     }
-    let target = ServerConnection::find(&args.target, &environment, Prefer::Environment)?;
-    if place.is_in(&target) {
-        let what = format!("{place} is inside the store being backed up");
-        return Err(Failure::new(Exit::Usage, what).fix("choose a different disk or store"));
-    }
-    let taken = take::run(CliClient::admin(target)?, &place, args.full, output).await?;
-    let backup = &taken.manifest;
-    // Do not prune if this backup is missing data, because older backups may still contain it.
-    let keep = args.keep.filter(|_| backup.lost() == 0);
-    let pruned = prune::run(&place, backup, keep, output).await;
-    let deleted = pruned.as_deref().unwrap_or_default();
-    let mut json = backup.json();
-    json["written_bytes"] = taken.written.into();
-    json["paused_ms"] = taken.paused_ms.into();
-    json["deleted"] = deleted.into();
-    let mut text = format!(
-        "backup {} is in {place}: {} of objects, {} newly written",
-        backup.name,
-        BinaryBytes(backup.bytes()),
-        BinaryBytes(taken.written)
-    );
-    text.extend(deleted.iter().map(|name| format!("\ndeleted {name}")));
-    output.answer(|| text, || json)?;
-    pruned?;
-    match backup.lost() {
-        0 => Ok(()),
-        lost => {
-            let what = format!(
-                "the backup is missing {lost} pieces of object data that no node could read"
-            );
-            Err(Failure::new(Exit::Failure, what)
-                .fix("minikv verify --deep lists the affected objects"))
-        }
+    match args.every.map(Duration::from_secs) {
+        Some(every) => schedule::run(job, every, args.once, output).await,
+        None => Box::pin(job.run()).await,
     }
 }
 

@@ -1,5 +1,7 @@
 //! The server side of a running backup: reads its rows and data over the HTTP port.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::Method;
 use minikv_admin::http::backups::{BackedUpGroup, BackupBegun, ROUTE};
@@ -28,9 +30,22 @@ fn changed_on_its_way() -> Failure {
     )
 }
 
+/// Limits a request that has no timeout of its own, so that a dead connection cannot stop a schedule.
+pub async fn in_time<T>(request: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let silent = |_| {
+        Failure::new(
+            Exit::Unavailable,
+            "the server did not respond within a minute",
+        )
+    };
+    tokio::time::timeout(Duration::from_secs(60), request)
+        .await
+        .map_err(silent)?
+}
+
 impl BackupSource {
     pub async fn begin(client: CliClient) -> Result<BackupSource, Failure> {
-        let begun = client.send_json(call(Method::POST)).await?;
+        let begun = in_time(client.send_json(call(Method::POST))).await?;
         // Switch to the retry policy for transfers only now. Each attempt to begin a backup pauses
         // writes, so that request must not be retried for long.
         let client = client.for_transfers()?;
@@ -42,9 +57,10 @@ impl BackupSource {
         self.client.send(call).await.map(drop)
     }
 
-    pub async fn end(&self) -> Result<(), Failure> {
+    pub async fn end(&self) {
         let call = call(Method::DELETE).part(&self.begun.id);
-        self.client.send(call.once()).await.map(drop)
+        // If this fails, the server ends the backup by itself after five minutes.
+        let _ = self.client.send(call.once()).await;
     }
 
     /// The first rows with `from <= key < to`.

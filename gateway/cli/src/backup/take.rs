@@ -61,13 +61,23 @@ pub struct EarlierBackups {
     pub files: Files,
 }
 
+/// Creates the destination only if it `is_new`.
 pub async fn run(
     client: CliClient,
     place: &BackupDestination,
     full: bool,
+    is_new: bool,
     output: Output,
 ) -> Result<FinishedBackup, Failure> {
     let source = BackupSource::begin(client).await?;
+    let mut prepared = manifest::check_version(&source.begun.store);
+    if prepared.is_ok() && is_new {
+        prepared = place.create().await;
+    }
+    if let Err(failure) = prepared {
+        source.end().await;
+        return Err(failure);
+    }
     let taking = RunningBackup {
         manifest: RefCell::new(Manifest::new(source.begun.store.clone())),
         source,
@@ -79,8 +89,7 @@ pub async fn run(
     };
     let copied = until_stopped(taking.while_alive(full), GO_ON).await;
     taking.bar.finish_and_clear();
-    // If this fails, the server ends the backup by itself after five minutes.
-    let _ = taking.source.end().await;
+    taking.source.end().await;
     let mut manifest = taking.manifest.into_inner();
     manifest.alive_ms = 0;
     if let Err(mut failure) = copied {

@@ -4,20 +4,19 @@
 use std::pin::pin;
 
 use futures::{StreamExt, TryStreamExt};
-use indicatif::BinaryBytes;
 
-use super::destination::{BackupDestination, is_damage};
-use super::manifest::Manifest;
+use super::destination::{BackupDestination, damage_failure, is_damage};
+use super::manifest::{self, FINISHED, Manifest};
 use super::page;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 
 pub async fn run(
     place: &BackupDestination,
-    name: Option<&str>,
+    backup: &Manifest,
     output: Output,
 ) -> Result<(), Failure> {
-    let backup = Manifest::chosen(place, name).await?;
+    manifest::check_version(&backup.store)?;
     let bar = output.progress_bar(backup.bytes());
     let (mut damage, mut digests) = (Vec::new(), Vec::new());
     let mut pages = pin!(page::read_all(place, &backup.pages));
@@ -39,18 +38,21 @@ pub async fn run(
     bar.finish_and_clear();
     let name = &backup.name;
     if !damage.is_empty() {
+        if !manifest::names(place, FINISHED).await?.contains(name) {
+            let what =
+                format!("backup {name} disappeared from {place} while it was being verified");
+            return Err(Failure::new(Exit::Failure, what));
+        }
         damage.iter().for_each(|failure| output.warn(failure));
         let what =
             format!("backup {name} is damaged, and later backups would reuse the same files");
         let fix = format!("minikv backup {place} --full");
-        return Err(Failure::new(Exit::Failure, what).fix(fix));
+        return Err(damage_failure(what).fix(fix));
     }
     backup.check_digests(&digests)?;
     if backup.lost() > 0 {
         let what = format!("backup {name} is missing objects that were damaged when it was taken");
-        return Err(Failure::new(Exit::Failure, what));
+        return Err(damage_failure(what));
     }
-    let size = BinaryBytes(backup.bytes());
-    let text = || format!("backup {name} is intact: {size} of objects were read and checked");
-    output.answer(text, || backup.json())
+    Ok(())
 }

@@ -4,6 +4,7 @@
 //! * checks are independent: one failure does not stop the others;
 //! * a check removes everything that it wrote.
 
+mod backups;
 mod cluster;
 mod drives;
 mod machine;
@@ -115,6 +116,7 @@ async fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, Failure> {
     let mut of_drives = drives::look(&target).await;
     findings.extend(cluster::look(&target, &mut of_drives).await);
     findings.extend(of_drives);
+    findings.extend(backups::look(&target).await);
     findings.extend(policies::look(&target).await);
     Ok(findings)
 }

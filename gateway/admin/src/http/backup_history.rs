@@ -1,0 +1,79 @@
+//! `/admin/v1/backup-history`: reads and updates the record of backups, which is one row of group 0.
+//!
+//! Always true: concurrent reports do not overwrite each other.
+//!
+//! Elsewhere: what the record means (`backup_record`).
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use minikv_base::env::clock;
+use minikv_cluster::kv::KvError;
+
+use super::backup_record::{BackupRecord, BackupReport, BackupStatus};
+use super::backups::failed;
+use super::wire::Json;
+use super::{HttpState, answer, refusal};
+
+pub const ROUTE: &str = "/admin/v1/backup-history";
+
+fn malformed(cause: &serde_json::Error) -> KvError {
+    KvError::Damaged(format!("the record of backups: {cause}"))
+}
+
+/// Also returns the row's revision.
+async fn load(state: &HttpState) -> Result<(BackupRecord, u64), KvError> {
+    let kv = state.probes.node().kv();
+    let (record, revision) = match kv.backup_record().await? {
+        Some(row) => (
+            serde_json::from_slice(&row.value).map_err(|cause| malformed(&cause))?,
+            row.revision,
+        ),
+        None => (BackupRecord::default(), 0),
+    };
+    Ok((record.for_store(kv.store_id().await?), revision))
+}
+
+pub async fn read(state: &HttpState) -> Result<BackupStatus, KvError> {
+    Ok(load(state).await?.0.status(clock::wall_ms()))
+}
+
+pub async fn show(State(state): State<Arc<HttpState>>) -> Response {
+    read(&state)
+        .await
+        .map_or_else(|error| failed(&error), |status| answer(&status))
+}
+
+pub async fn report(
+    State(state): State<Arc<HttpState>>,
+    Json(report): Json<BackupReport>,
+) -> Response {
+    if !report.is_valid() {
+        let why = "a destination or name needs 1 to 1024 bytes without control characters, and an interval must be positive";
+        return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
+    }
+    update(&state, &report)
+        .await
+        .unwrap_or_else(|error| failed(&error))
+}
+
+async fn update(state: &HttpState, report: &BackupReport) -> Result<Response, KvError> {
+    let kv = state.probes.node().kv();
+    loop {
+        let (mut record, revision) = load(state).await?;
+        if report.store.as_ref().is_some_and(|id| *id != record.store) {
+            return Ok(refusal(
+                StatusCode::CONFLICT,
+                "OtherStore",
+                "the backup was taken from another store",
+            ));
+        }
+        record.apply(report.clone(), clock::wall_ms());
+        let row = serde_json::to_vec(&record).map_err(|cause| malformed(&cause))?;
+        if kv.put_backup_record(revision, row.into()).await? {
+            return Ok(answer(&record.status(clock::wall_ms())));
+        }
+    }
+}

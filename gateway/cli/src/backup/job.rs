@@ -1,0 +1,253 @@
+//! One run of `minikv backup`: check the destination, copy, verify if that is due, and prune.
+//!
+//! Always true:
+//! * a scheduled run writes nothing to a destination that has lost its backups. Other runs only
+//!   warn, because scripts rely on them;
+//! * nothing is pruned after a backup that is known to be incomplete or damaged.
+//!
+//! Elsewhere: when runs happen (`schedule`).
+
+use std::time::Instant;
+
+use indicatif::BinaryBytes;
+use minikv_admin::http::backup_record::{BackupEvent, BackupReport, DestinationRecord};
+use minikv_base::env::clock;
+
+use super::destination::{BackupDestination, is_damage, parent};
+use super::manifest::{self, FINISHED, Manifest};
+use super::take::{self, FinishedBackup};
+use super::{BackupArgs, history, location, prune, verify};
+use crate::client::CliClient;
+use crate::connection::ServerConnection;
+use crate::exit::{Exit, Failure};
+use crate::output::Output;
+
+pub struct BackupJob<'a> {
+    args: &'a BackupArgs,
+    place: &'a BackupDestination,
+    output: Output,
+    /// The server's record, or what this process has seen if the server has none.
+    known: DestinationRecord,
+    /// Whether the last run reached the server.
+    pub has_begun: bool,
+    /// Whether the last run added a backup, even if it then failed.
+    pub has_copied: bool,
+}
+
+impl<'a> BackupJob<'a> {
+    pub fn new(args: &'a BackupArgs, place: &'a BackupDestination, output: Output) -> Self {
+        BackupJob {
+            args,
+            place,
+            output,
+            known: DestinationRecord::default(),
+            has_begun: false,
+            has_copied: false,
+        }
+    }
+
+    pub async fn run(&mut self) -> Result<(), Failure> {
+        (self.has_begun, self.has_copied) = (false, false);
+        // A restarted server may have new ports or keys.
+        let server = self.args.target.connection()?;
+        if self.place.is_in(&server) {
+            let what = format!("{} is inside the store being backed up", self.place);
+            return Err(Failure::new(Exit::Usage, what).fix("choose a different disk or store"));
+        }
+        let has_record = match self.read_record(&server).await {
+            // Without a schedule, the record only adds a warning.
+            Err(failure) if self.args.every.is_none() && failure.exit != Exit::Unavailable => false,
+            read => read?,
+        };
+        self.has_begun = true;
+        if let Some(every_seconds) = self.args.every {
+            self.report(None, BackupEvent::Scheduled { every_seconds })
+                .await;
+        }
+        let is_new = self.check_destination(&server, has_record).await?;
+        let mut taken = self.take(&server, self.args.full, is_new).await?;
+        let mut verified = false;
+        if taken.manifest.lost() == 0 && self.is_verification_due() {
+            match self.verify(&taken.manifest).await {
+                Err(failure) if is_damage(&failure) => {
+                    self.output
+                        .hint(&failure.what, "a full backup is being taken now");
+                    taken = self.take(&server, true, false).await?;
+                    self.verify(&taken.manifest).await?;
+                }
+                result => result?,
+            }
+            verified = true;
+        }
+        self.prune_and_print(&taken, verified).await
+    }
+
+    /// Returns whether the server keeps a record.
+    async fn read_record(&mut self, server: &ServerConnection) -> Result<bool, Failure> {
+        let Some(status) = history::read(server).await? else {
+            return Ok(false);
+        };
+        let label = self.place.label();
+        let mut records = status.destinations.into_iter().map(|one| one.record);
+        match records.find(|one| one.destination == label && one.backup.is_some()) {
+            Some(record) => self.known = record,
+            None => self.known.verification = None,
+        }
+        Ok(true)
+    }
+
+    pub async fn report(&mut self, backup: Option<&Manifest>, event: BackupEvent) {
+        self.known.apply(event.clone(), clock::wall_ms());
+        // A verification needs no server.
+        if let Ok(server) = self.args.target.connection()
+            && server.keys.is_some()
+        {
+            let store = backup.map(|backup| backup.store.cluster.clone());
+            let report = BackupReport {
+                destination: self.place.label(),
+                store,
+                event,
+            };
+            history::report(&server, &report, self.output).await;
+        }
+    }
+
+    /// Returns whether the destination has no backups yet.
+    async fn check_destination(
+        &self,
+        server: &ServerConnection,
+        has_record: bool,
+    ) -> Result<bool, Failure> {
+        let (place, is_scheduled) = (self.place, self.args.every.is_some());
+        let newest = manifest::names(place, FINISHED).await?.pop();
+        let refuse = |what: String| {
+            Err(Failure::new(Exit::NotFound, what).fix(
+                "check the path, and that its disk is mounted; to start a new destination there, take one backup without --every",
+            ))
+        };
+        let mut doubt = None;
+        if let Some(last) = &self.known.backup
+            && newest.as_ref() < Some(&last.name)
+        {
+            if is_scheduled && newest.is_none() {
+                return refuse(format!(
+                    "the destination {place} has vanished: backup {} and all others are missing",
+                    last.name
+                ));
+            }
+            doubt = Some(format!("its last backup, {}, is missing", last.name));
+        }
+        if let BackupDestination::Dir(dir) = place {
+            // Without a record, a new directory cannot be told from one that has vanished.
+            let required = if has_record {
+                parent(dir)
+            } else {
+                dir.as_path()
+            };
+            if is_scheduled && !required.exists() {
+                return refuse(format!(
+                    "{} does not exist, and a scheduled backup does not create it",
+                    required.display()
+                ));
+            }
+            if newest.is_none() {
+                doubt = doubt.or_else(|| location::unmounted(dir));
+            }
+            if let Some(own) = location::shared_disk(dir, server).await {
+                let what = format!(
+                    "{place} is on the same drive as the store's data in {}, and would be lost with it",
+                    own.display()
+                );
+                self.output
+                    .hint(&what, "back up to a different disk or store");
+            }
+        }
+        if let Some(doubt) = doubt {
+            let what = format!("{place} may not be the intended destination: {doubt}");
+            self.output.hint(
+                &what,
+                "if its disk is not mounted, remove this backup, mount the disk and back up again",
+            );
+        }
+        Ok(newest.is_none())
+    }
+
+    async fn take(
+        &mut self,
+        server: &ServerConnection,
+        full: bool,
+        is_new: bool,
+    ) -> Result<FinishedBackup, Failure> {
+        let (client, began) = (CliClient::admin(server.clone())?, Instant::now());
+        let taken = Box::pin(take::run(client, self.place, full, is_new, self.output)).await?;
+        self.has_copied = true;
+        let backup = &taken.manifest;
+        if backup.lost() == 0 {
+            let event = BackupEvent::Finished {
+                name: backup.name.clone(),
+                duration_ms: began.elapsed().as_millis() as u64,
+                bytes: backup.bytes(),
+            };
+            self.report(Some(backup), event).await;
+        }
+        Ok(taken)
+    }
+
+    fn is_verification_due(&self) -> bool {
+        self.args.every.is_some()
+            && self.known.verification.as_ref().is_none_or(|last| {
+                !last.intact
+                    || clock::wall_ms().abs_diff(last.finished_ms) / 1000 >= self.args.verify_every
+            })
+    }
+
+    /// Records the result, unless the destination could not be read.
+    pub async fn verify(&mut self, backup: &Manifest) -> Result<(), Failure> {
+        let result = verify::run(self.place, backup, self.output).await;
+        if result.as_ref().err().is_none_or(is_damage) {
+            let (name, intact) = (backup.name.clone(), result.is_ok());
+            self.report(Some(backup), BackupEvent::Verified { name, intact })
+                .await;
+        }
+        result
+    }
+
+    async fn prune_and_print(&self, taken: &FinishedBackup, verified: bool) -> Result<(), Failure> {
+        let BackupJob {
+            args,
+            place,
+            output,
+            ..
+        } = *self;
+        let backup = &taken.manifest;
+        // Do not prune if this backup is missing data, because older backups may still contain it.
+        let keep = args.keep.filter(|_| backup.lost() == 0);
+        let pruned = prune::run(place, backup, keep, output).await;
+        let deleted = pruned.as_deref().unwrap_or_default();
+        let mut json = backup.json();
+        json["written_bytes"] = taken.written.into();
+        json["paused_ms"] = taken.paused_ms.into();
+        json["deleted"] = deleted.into();
+        json["verified"] = verified.into();
+        let mut text = format!(
+            "backup {} is in {place}: {} of objects, {} newly written",
+            backup.name,
+            BinaryBytes(backup.bytes()),
+            BinaryBytes(taken.written)
+        );
+        text.extend(verified.then_some(", verified"));
+        text.extend(deleted.iter().map(|name| format!("\ndeleted {name}")));
+        output.answer(|| text, || json)?;
+        pruned?;
+        match backup.lost() {
+            0 => Ok(()),
+            lost => {
+                let what = format!(
+                    "the backup is missing {lost} pieces of object data that no node could read"
+                );
+                Err(Failure::new(Exit::Failure, what)
+                    .fix("minikv verify --deep lists the affected objects"))
+            }
+        }
+    }
+}

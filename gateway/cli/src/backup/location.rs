@@ -1,0 +1,80 @@
+//! Recognizes a backup directory that is probably on the wrong disk: the path of a disk that is not
+//! mounted, or a disk of the store itself.
+//!
+//! Always true: nothing is written, and a path that cannot be examined raises no suspicion.
+//!
+//! Elsewhere: whether a suspicion stops the backup (`job`).
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use http::Method;
+use minikv_admin::http::drives::DriveListResponse;
+
+use super::destination::parent;
+use crate::client::{CliClient, ClientCall};
+use crate::connection::ServerConnection;
+
+/// Directories that conventionally hold only mount points.
+const MOUNT_ROOTS: [&str; 4] = ["/mnt", "/media", "/run/media", "/Volumes"];
+
+fn device(path: impl AsRef<Path>) -> Option<u64> {
+    Some(path.as_ref().metadata().ok()?.dev())
+}
+
+/// The longest existing part of the path, without symbolic links.
+fn existing_part(dir: &Path) -> Option<PathBuf> {
+    std::path::absolute(dir)
+        .ok()?
+        .ancestors()
+        .find_map(|path| path.canonicalize().ok())
+}
+
+fn is_of_a_store(dir: &Path) -> bool {
+    ["label.twin", "identity.twin"]
+        .iter()
+        .any(|file| dir.join(file).is_file())
+}
+
+/// Why a directory without backups looks like the path of an unmounted disk.
+pub fn unmounted(dir: &Path) -> Option<String> {
+    if !parent(dir).exists() {
+        return Some(format!("{} did not exist", parent(dir).display()));
+    }
+    let found = existing_part(dir)?;
+    let is_on_disk_of = |other: &Path| device(&found) == device(other);
+    let is_bare =
+        !dir.exists() && is_on_disk_of(parent(&found)) && found.read_dir().ok()?.next().is_none();
+    let mut roots = MOUNT_ROOTS.iter().map(Path::new);
+    (is_bare || roots.any(|root| found.starts_with(root) && is_on_disk_of(parent(root))))
+        .then(|| format!("no disk is mounted at {}", found.display()))
+}
+
+/// The drive or data directory that would be lost together with this directory.
+pub async fn shared_disk(dir: &Path, server: &ServerConnection) -> Option<PathBuf> {
+    let found = existing_part(dir)?;
+    if let Some(store) = found.ancestors().find(|path| is_of_a_store(path)) {
+        return Some(store.to_owned());
+    }
+    // The system disk is the usual place for a backup that is then copied elsewhere.
+    if device(&found) == device("/") {
+        return None;
+    }
+    let call = ClientCall::new(Method::GET)
+        .service("minikv")
+        .path("/admin/v1/drives");
+    let client = CliClient::admin(server.clone())
+        .ok()?
+        .for_transfers()
+        .ok()?;
+    // An older server has no such route.
+    let listed = client.send_json::<DriveListResponse>(call.once()).await;
+    let drives = listed.into_iter().flat_map(|listed| listed.list.drives);
+    // Examining a failed drive could block.
+    let paths = drives
+        .filter(|drive| drive.free.is_some())
+        .map(|drive| PathBuf::from(drive.path));
+    paths
+        .chain([server.data_dir.clone()])
+        .find(|path| device(path) == device(&found) && is_of_a_store(path))
+}

@@ -1,0 +1,104 @@
+//! `minikv backup --every`: repeats a job, and retries it after a failure.
+//!
+//! Always true:
+//! * runs never overlap, and missed runs are not made up;
+//! * a run that added a backup is not retried, because the extra backups would push older ones out
+//!   of `--keep`;
+//! * without `--once`, only a signal or a usage error ends the command.
+
+use std::future::pending;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use futures::future::{Either, select};
+use minikv_admin::http::backup_record::BackupEvent;
+use minikv_model::object::span;
+
+use super::job::BackupJob;
+use crate::exit::{Exit, Failure};
+use crate::interrupt::until_stopped;
+use crate::output::{Output, note};
+
+const FIRST_RETRY: Duration = Duration::from_secs(5);
+const LONGEST_RETRY: Duration = Duration::from_secs(15 * 60);
+/// With `--once`, the retries for a server that may still be starting.
+const STARTUP_RETRIES: u32 = 3;
+/// The time for a stopped backup to release its snapshot and save its progress.
+const CLEANUP: Duration = Duration::from_secs(5);
+
+fn retry_delay(retries: u32, every: Duration) -> Duration {
+    (FIRST_RETRY * 2_u32.saturating_pow(retries))
+        .min(LONGEST_RETRY)
+        .min(every)
+}
+
+pub async fn run(
+    mut job: BackupJob<'_>,
+    every: Duration,
+    once: bool,
+    output: Output,
+) -> Result<(), Failure> {
+    let mut stop = pin!(until_stopped(
+        pending::<Result<(), Failure>>(),
+        "run the same command again to resume"
+    ));
+    let mut retries = 0;
+    let stopped = loop {
+        let began = Instant::now();
+        let result = match select(stop.as_mut(), Box::pin(run_and_report(&mut job))).await {
+            Either::Left((stopped, run)) => {
+                break tokio::time::timeout(CLEANUP, run).await.unwrap_or(stopped);
+            }
+            Either::Right((result, _)) => result,
+        };
+        let is_retried = result.as_ref().is_err_and(|failure| {
+            !job.has_copied
+                && (!once || (failure.exit == Exit::Unavailable && retries < STARTUP_RETRIES))
+        });
+        match &result {
+            _ if once && !is_retried => return result,
+            Err(failure) if failure.exit == Exit::Usage => return result,
+            Err(failure) => output.warn(failure),
+            Ok(()) => {}
+        }
+        let delay = if is_retried {
+            retry_delay(retries, every)
+        } else {
+            every.saturating_sub(began.elapsed())
+        };
+        retries = if is_retried { retries + 1 } else { 0 };
+        if is_retried && !output.json {
+            note(format!("retrying in {}", span::text(delay)));
+        }
+        if let Either::Left((stopped, _)) =
+            select(stop.as_mut(), pin!(tokio::time::sleep(delay))).await
+        {
+            break stopped;
+        }
+    };
+    // A signal is how a service normally ends.
+    if once { stopped } else { Ok(()) }
+}
+
+async fn run_and_report(job: &mut BackupJob<'_>) -> Result<(), Failure> {
+    let result = job.run().await;
+    if result.is_err() && job.has_begun {
+        job.report(None, BackupEvent::Failed).await;
+    }
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retries_slow_down_but_never_wait_longer_than_the_interval() {
+        let delays = |every| {
+            [0, 1, 4, u32::MAX]
+                .map(|retries| retry_delay(retries, Duration::from_secs(every)).as_secs())
+        };
+        assert_eq!(delays(86_400), [5, 10, 80, 900]);
+        assert_eq!(delays(60), [5, 10, 60, 60]);
+    }
+}
