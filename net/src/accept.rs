@@ -205,9 +205,14 @@ impl InboundConnection {
         let Ok(Ok(Some(asked))) = asked else {
             return Err(Status::invalid_argument("missing join request"));
         };
+        let host = asked.replaces_host.clone();
         let asked = join::request_of(asked, &self.chain)
             .ok_or_else(|| Status::invalid_argument("missing public key"))?;
-        let joined = self.admission.admit(asked).await;
+        let joined = if host.is_empty() {
+            self.admission.admit(asked).await
+        } else {
+            self.admission.admit_in_place_of(asked, host).await
+        };
         let joined = joined.map_err(|why| match why {
             NotAdmitted::Refused(why) => Status::permission_denied(why),
             NotAdmitted::NotNow(why) => Status::unavailable(why),

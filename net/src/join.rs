@@ -36,6 +36,17 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Decides which machines may join. Implemented by the server.
 pub trait JoinAdmission: Send + Sync {
     fn admit(&self, asked: JoinRequest) -> BoxFuture<'_, Result<JoinReply, NotAdmitted>>;
+
+    /// Like `admit`, in place of the node that has this host name.
+    #[doc(hidden)]
+    fn admit_in_place_of(
+        &self,
+        _asked: JoinRequest,
+        _host: String,
+    ) -> BoxFuture<'_, Result<JoinReply, NotAdmitted>> {
+        let why = "specify the node to replace by its ID".to_owned();
+        Box::pin(async { Err(NotAdmitted::Refused(why)) })
+    }
 }
 
 /// The error returned to the joining machine.
@@ -104,6 +115,18 @@ pub async fn ask_to_join(
     key: &NodeKey,
     request: JoinRequest,
 ) -> Result<JoinReply, JoinError> {
+    ask_to_join_in_place_of(address, fingerprint, key, request, None).await
+}
+
+/// Like [`ask_to_join`]. `host` names the node to replace.
+#[doc(hidden)]
+pub async fn ask_to_join_in_place_of(
+    address: &str,
+    fingerprint: &[u8; 32],
+    key: &NodeKey,
+    request: JoinRequest,
+    host: Option<&str>,
+) -> Result<JoinReply, JoinError> {
     let unreachable = |error: DialError| JoinError::Unreachable {
         address: address.to_owned(),
         why: error.to_string(),
@@ -131,7 +154,9 @@ pub async fn ask_to_join(
         secret: request.secret,
         zone: request.zone,
         weight: request.weight,
-        replaces: request.replaces,
+        // An older node ignores the name, so it must reject the ID.
+        replaces: host.map_or(request.replaces, |_| u64::MAX),
+        replaces_host: host.unwrap_or_default().to_owned(),
         address: request.address,
         wall_ms: clock::wall_ms(),
     });

@@ -57,6 +57,8 @@ use connection::{Connection, Role};
 use futures::future::BoxFuture;
 pub use identity::{Authority, CERTIFICATE_DAYS, NodeKey};
 use inbox::Inbox;
+#[doc(hidden)]
+pub use join::ask_to_join_in_place_of;
 pub use join::{JoinAdmission, JoinError, JoinReply, JoinRequest, NotAdmitted, ask_to_join};
 use minikv_base::env::net::{KnownPeer, Net, NotSent, TrafficClass};
 use minikv_base::env::task::JoinHandle;
@@ -209,6 +211,20 @@ impl ClusterNetwork {
             link
         };
         peers.iter().map(link).collect()
+    }
+
+    /// Whether an authenticated peer rejects this node because it was removed from the cluster.
+    #[doc(hidden)]
+    pub fn is_removed(&self) -> bool {
+        let peers: Vec<Arc<Peer>> = self.shared.peers.read().values().cloned().collect();
+        // Every release reports the removal with this text.
+        let removed = UntrustedPeer::Removed {
+            node: self.shared.node,
+        };
+        let mut errors = peers.iter().filter_map(|peer| peer.link().error);
+        errors.any(|error| {
+            error.ends_with(&dial::DialError::Refused(removed.to_string()).to_string())
+        })
     }
 
     /// Closes all connections and the port.

@@ -3,12 +3,14 @@
 use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::http::cluster::{ClusterStatus, Invitation};
+use minikv_admin::http::node_name::{NodeName, NodeNameError, find_in};
 use minikv_model::config::Environment;
-use minikv_server::cluster::address::parse_node;
+use minikv_server::cluster::address::parse_node_name;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::client::{CliClient, ClientCall};
+use super::cluster_scale_down::{self as scale_down, CheckRemovedArgs};
 use super::cluster_status;
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
@@ -40,9 +42,21 @@ enum ClusterCommand {
     },
     /// Move all data from a node to other nodes while it continues to serve requests
     #[command(
-        after_help = "Examples:\n  minikv cluster drain 3\n  # Repeat until the node holds no groups\n  minikv cluster status"
+        after_help = "Examples:\n  minikv cluster drain 3\n  minikv cluster drain db-3 --wait && minikv cluster remove db-3"
     )]
-    Drain(NodeArgs),
+    Drain {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// Wait until the node is ready to remove. The drain continues if you interrupt the command.
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Fail if a pod that the Helm chart would stop is still a member
+    #[command(
+        hide = true,
+        after_help = "Examples:\n  minikv cluster check-removed store-minikv-3 store-minikv-4"
+    )]
+    CheckRemoved(CheckRemovedArgs),
     /// Cancel a drain
     #[command(after_help = "Examples:\n  minikv cluster undrain 3")]
     Undrain(NodeArgs),
@@ -93,7 +107,7 @@ enum ClusterCommand {
 
 #[derive(Args, Debug)]
 struct NodeArgs {
-    /// Node ID, as shown by `minikv cluster status`
+    /// Node ID, host name or address, as shown by `minikv cluster status`
     node: String,
     #[command(flatten)]
     target: ConnectionArgs,
@@ -154,7 +168,13 @@ pub async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure> {
             );
             output.answer(|| text, || done)
         }
-        ClusterCommand::Drain(node) => change(node, "drain", false, output).await,
+        ClusterCommand::Drain { node, wait: false } => change(node, "drain", false, output).await,
+        ClusterCommand::Drain { node, wait: true } => {
+            let (id, done) = send_change(&node, "drain", false, output).await?;
+            scale_down::wait_until_drained(&node.target, id, output).await?;
+            output.answer(|| format!("node {id} is drained, ready to remove"), || done)
+        }
+        ClusterCommand::CheckRemoved(args) => scale_down::check_removed(args, output).await,
         ClusterCommand::Undrain(node) => change(node, "undrain", false, output).await,
         ClusterCommand::Maintenance { node, end } => {
             let what = if end {
@@ -169,9 +189,27 @@ pub async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-async fn change(args: NodeArgs, what: &str, force: bool, output: Output) -> Result<(), Failure> {
-    let node = parse_node(&args.node);
-    let node = node.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
+/// Resolves a name once, so that a retried request cannot affect another node.
+pub(super) async fn node_id(target: &ConnectionArgs, name: &str) -> Result<u64, Failure> {
+    match parse_node_name(name).map_err(|error| Failure::new(Exit::Usage, error.to_string()))? {
+        NodeName::Id(id) => Ok(id),
+        NodeName::Host(host) => {
+            find_in(&status(target).await?, &host).map_err(|error| match error {
+                NodeNameError::Unknown(_) => Failure::new(Exit::NotFound, error.to_string()),
+                _ => Failure::new(Exit::Usage, error.to_string()),
+            })
+        }
+    }
+}
+
+/// Returns the node's ID and the server's response.
+async fn send_change(
+    args: &NodeArgs,
+    what: &str,
+    force: bool,
+    output: Output,
+) -> Result<(u64, serde_json::Value), Failure> {
+    let node = node_id(&args.target, &args.node).await?;
     let mut call = ClientCall::new(Method::POST).path(&format!("{PATH}/nodes/{node}/{what}"));
     if force {
         call = call.query("force", "true");
@@ -188,6 +226,11 @@ async fn change(args: NodeArgs, what: &str, force: bool, output: Output) -> Resu
     } else {
         ask(&args.target, call).await?
     };
+    Ok((node, json))
+}
+
+async fn change(args: NodeArgs, what: &str, force: bool, output: Output) -> Result<(), Failure> {
+    let (node, json) = send_change(&args, what, force, output).await?;
     let text = match what {
         "drain" => {
             format!("draining node {node}; minikv cluster status shows when it can be removed")

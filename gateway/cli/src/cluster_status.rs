@@ -77,7 +77,12 @@ fn nodes(status: &ClusterStatus) -> String {
     table.trim_fmt()
 }
 
-fn node_notes(node: &NodeLine, status: &ClusterStatus) -> Vec<String> {
+pub(super) fn is_drained(node: &NodeLine, status: &ClusterStatus) -> bool {
+    let is_empty = node.groups.is_empty() && node.planned_groups.is_empty();
+    node.state == "draining" && is_empty && !waits_for_drives(status, node.id)
+}
+
+pub(super) fn node_notes(node: &NodeLine, status: &ClusterStatus) -> Vec<String> {
     let mut notes = Vec::new();
     let mut note = |applies: bool, text: &str| notes.extend(applies.then(|| text.to_owned()));
     let trouble = node.trouble.as_deref().unwrap_or("not connected");
@@ -118,13 +123,9 @@ fn node_notes(node: &NodeLine, status: &ClusterStatus) -> Vec<String> {
         let arriving = count_missing(&node.planned_groups, &node.groups);
         note(leaving > 0, &format!("{leaving} moving out"));
         note(arriving > 0, &format!("{arriving} moving in"));
-        let is_empty = node.groups.is_empty() && node.planned_groups.is_empty();
         let waits = waits_for_drives(status, node.id);
         note(waits, "waiting for its drives");
-        note(
-            node.state == "draining" && is_empty && !waits,
-            "drained, ready to remove",
-        );
+        note(is_drained(node, status), "drained, ready to remove");
     }
     if let Some(error) = node.clock_error_ms {
         note(
@@ -200,10 +201,10 @@ fn list<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
 fn copies(status: &ClusterStatus) -> &'static str {
     match (status.copies, status.replicas) {
         (1, _) => {
-            "Every object has one copy. With three nodes, each has three copies and the cluster tolerates the loss of any one node.\n"
+            "Each group has one replica. With three nodes it has three, and any one node may fail.\n"
         }
         (3, 5) => {
-            "Every object has three copies, and the cluster tolerates the loss of any one node. With five nodes, each has five copies and it tolerates the loss of any two.\n"
+            "Each group has three replicas. With five nodes it has five, and any two nodes may fail.\n"
         }
         _ => "",
     }

@@ -10,11 +10,10 @@ use clap::Args;
 use http::Method;
 use minikv_admin::http::recover::{PATH, Recovery, UnreadableObjects};
 use minikv_model::object::dates::rfc3339;
-use minikv_server::cluster::address::parse_node;
 use serde_json::json;
 
 use super::client::ClientCall;
-use super::cluster::ask;
+use super::cluster::{ask, node_id};
 use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::output::Output;
@@ -39,7 +38,7 @@ They are not deleted, and become readable again if you add the drives of the los
 
 #[derive(Args, Debug)]
 pub struct RecoverClusterArgs {
-    /// Comma-separated IDs of all permanently lost nodes
+    /// Comma-separated IDs or host names of all permanently lost nodes
     #[arg(long, value_name = "NODE,...", required = true, value_delimiter = ',')]
     lost: Vec<String>,
     /// Show what would be lost without changing anything
@@ -53,9 +52,10 @@ pub struct RecoverClusterArgs {
 }
 
 pub async fn run(args: RecoverClusterArgs, output: Output) -> Result<(), Failure> {
-    let lost = args.lost.iter().map(|node| parse_node(node.trim()));
-    let lost: Result<Vec<u64>, _> = lost.collect();
-    let lost = lost.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
+    let mut lost = Vec::new();
+    for name in &args.lost {
+        lost.push(node_id(&args.target, name).await?);
+    }
     let lost = list(&lost, ",");
     let call = |method| ClientCall::new(method).path(PATH).query("lost", &lost);
     let plan: Recovery = ask(&args.target, call(Method::GET)).await?;

@@ -29,6 +29,10 @@ pub fn store_tag(node: &Node) -> HeaderValue {
 pub struct Probes {
     node: Arc<Node>,
     stopping: Arc<AtomicBool>,
+    holds_rollout: Arc<AtomicBool>,
+    /// The number of `initial-nodes`.
+    #[doc(hidden)]
+    pub initial_nodes: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -50,6 +54,8 @@ impl Probes {
         Probes {
             node,
             stopping: Arc::default(),
+            holds_rollout: Arc::default(),
+            initial_nodes: 0,
         }
     }
 
@@ -60,6 +66,12 @@ impl Probes {
     /// Marks the node as not ready from now on.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
+    }
+
+    /// Sets whether `/readyz?rollout` fails although the node serves requests.
+    #[doc(hidden)]
+    pub fn hold_rollout(&self, holds: bool) {
+        self.holds_rollout.store(holds, Ordering::Release);
     }
 
     pub fn is_stopping(&self) -> bool {
@@ -87,19 +99,23 @@ impl Probes {
     /// Serves a readiness probe. With `verbose` in the query, it lists all checks, as Kubernetes
     /// does.
     pub fn ready(&self, uri: &Uri) -> (StatusCode, String) {
-        let checks = self.checks();
+        let mut checks = self.checks();
+        if self.holds_rollout.load(Ordering::Acquire) && has_parameter(uri, "rollout") {
+            let why = "waiting until the data has three replicas".to_owned();
+            checks.push(check("rollout", Err(why)));
+        }
         let status = if is_ready(&checks) {
             StatusCode::OK
         } else {
             StatusCode::SERVICE_UNAVAILABLE
         };
-        let verbose = uri.query().is_some_and(|query| {
-            query
-                .split('&')
-                .any(|p| p.split('=').next() == Some("verbose"))
-        });
-        (status, text(&checks, verbose))
+        (status, text(&checks, has_parameter(uri, "verbose")))
     }
+}
+
+pub fn has_parameter(uri: &Uri, name: &str) -> bool {
+    let mut parameters = uri.query().unwrap_or_default().split('&');
+    parameters.any(|parameter| parameter.split('=').next() == Some(name))
 }
 
 fn check(name: &str, result: Result<(), String>) -> Check {

@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use minikv_base::env::disk::{Disk, RealDisk};
+use minikv_base::env::disk::{DirEntry, Disk, RealDisk};
 use minikv_model::config::{Config, Engine, LoadedConfig, ServerRole};
 use minikv_storage::mirror::{MirrorError, UNFINISHED_MIRROR, convert_to_mirror};
 
@@ -35,6 +35,16 @@ const OWN_ENTRIES: [&str; 13] = [
     "usage-history.json",
     "users.toml",
 ];
+
+/// Whether a single node keeps this entry in its data directory.
+pub(crate) fn is_own_entry(dir: &Path, entry: &DirEntry) -> bool {
+    let name = entry.path.file_name().unwrap_or_default().to_string_lossy();
+    OWN_ENTRIES.contains(&&*name)
+        || name.ends_with(".twin")
+        || name.ends_with(".new")
+        || dir.join(format!("{name}.twin")).exists()
+        || is_bucket_directory(&dir.into(), entry)
+}
 
 /// Converts `dir`, which is one of the drives in `found`.
 pub(crate) async fn into_mirror(
@@ -130,13 +140,7 @@ fn obstacle_in_store(dir: &Path) -> io::Result<Option<String>> {
     for entry in RealDisk.list(dir)? {
         let name = entry.path.file_name().unwrap_or_default().to_string_lossy();
         let metadata = entry.path.symlink_metadata()?;
-        let has_twin = |dir: &Path| dir.join(format!("{name}.twin")).exists();
-        let is_own = OWN_ENTRIES.contains(&&*name)
-            || name.ends_with(".twin")
-            || name.ends_with(".new")
-            || has_twin(dir)
-            || has_twin(&moved)
-            || is_bucket_directory(&dir.into(), &entry);
+        let is_own = is_own_entry(dir, &entry) || moved.join(format!("{name}.twin")).exists();
         if !is_own {
             return Ok(Some(format!(
                 "it contains {name:?}, which is not part of a data directory\n  fix: if minikv did not create it, or it is `sled` or `rocksdb`, move it to \

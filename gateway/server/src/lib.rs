@@ -50,7 +50,7 @@ use std::time::Duration;
 use banner::Ready;
 use bucket_directories::BucketDirectories;
 use cluster::initial::Port;
-use cluster::{ClusterNode, membership};
+use cluster::{ClusterNode, membership, removed};
 use data_dir::DataDir;
 pub use error::ServeError;
 use futures::future::BoxFuture;
@@ -175,6 +175,9 @@ async fn join_cluster(
     data_dir: &DataDir,
 ) -> Result<Option<ClusterNode>, ServeError> {
     let config = &loaded.config;
+    if config.role == ServerRole::Node {
+        removed::reuse_volumes(loaded, &data_dir.root, port.tls.is_some()).await?;
+    }
     let member = membership::of_in(loaded, port, &data_dir.root)
         .await
         .map_err(|error| ServeError::of_member(error, &config.data_dir))?;
@@ -228,7 +231,7 @@ async fn serve(
     )
     .await;
 
-    let signal = match process.until_signal(store.failure()).await {
+    let signal = match process.until_signal(store.supervise()).await {
         Ok(failure) => return Err(failure),
         Err(signal) => signal,
     };

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{Either, select};
+use futures::future::{Either, pending, select};
 use minikv_admin::http::health::Probes;
 use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::Credentials;
 use minikv_model::config::{Config, LoadedConfig, ServerRole, ServerSettings};
 use minikv_node::Node;
 
-use crate::cluster::{ClusterNode, waiting};
+use crate::cluster::{ClusterNode, removed, rollout, waiting};
 use crate::data_dir::DataDir;
 use crate::node_options::node_options;
 use crate::process::Process;
@@ -39,11 +39,14 @@ impl<'a> OpenStore<'a> {
         if let Some(cluster) = &cluster {
             cluster.open_in(&node, &loaded.config, data_dir.root.clone());
         }
+        let mut probes = Probes::new(node.clone());
+        probes.initial_nodes =
+            std::collections::BTreeSet::from_iter(&loaded.config.initial_nodes).len();
         Ok(OpenStore {
             loaded,
             data_dir,
             cluster,
-            probes: Probes::new(node.clone()),
+            probes,
             node,
         })
     }
@@ -91,11 +94,29 @@ impl<'a> OpenStore<'a> {
             })?,
         };
         [sockets.s3, sockets.http] = ports;
+        if let Some(dir) = self.files() {
+            removed::record_pod(self.config(), dir);
+        }
+        self.probes.hold_rollout(self.takes_part_in_rollouts());
         Ok(Some((sockets, root)))
     }
 
-    /// Resolves once the node can no longer serve requests.
-    pub async fn failure(&self) -> ServeError {
+    fn takes_part_in_rollouts(&self) -> bool {
+        self.cluster.is_some() && self.config().initial_nodes.len() >= rollout::MIN_REPLICAS
+    }
+
+    /// Keeps the probes current, and resolves once the node can no longer serve requests.
+    pub async fn supervise(&self) -> ServeError {
+        let probes = pin!(async {
+            if self.takes_part_in_rollouts() {
+                rollout::hold_until_replicated(&self.probes).await;
+            }
+            pending().await
+        });
+        select(probes, pin!(self.failure())).await.factor_first().0
+    }
+
+    async fn failure(&self) -> ServeError {
         let log_failure = pin!(self.node.failed().map(ServeError::LogFailed));
         select(log_failure, pin!(self.rejection()))
             .await
@@ -106,7 +127,20 @@ impl<'a> OpenStore<'a> {
     /// Resolves once the cluster rejects this node, because its disk is an old copy or it was removed.
     async fn rejection(&self) -> ServeError {
         loop {
-            if let Some(why) = self.node.refused() {
+            let (id, refused) = (self.node.id(), self.node.refused());
+            // Peers close the connections of a removed node, so it may never read that in group 0.
+            let member = self
+                .cluster
+                .as_ref()
+                .filter(|cluster| !cluster.is_gateway());
+            if member.is_some_and(|member| member.network.is_removed())
+                || refused
+                    .as_ref()
+                    .is_some_and(|why| why.starts_with(&removed::statement(id)))
+            {
+                return removed::error(id, self.config());
+            }
+            if let Some(why) = refused {
                 return ServeError::Refused(why);
             }
             tokio::time::sleep(Duration::from_millis(500)).await;

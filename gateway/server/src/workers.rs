@@ -118,7 +118,12 @@ async fn follow_configuration(
         .with_data_dir(store.files().cloned());
     users.replace(config).await?;
     if config.role == ServerRole::Node {
-        providers::store(operations, &store.loaded.providers, store.cluster.is_none()).await?;
+        let is_alone = store
+            .node
+            .addresses()
+            .iter()
+            .all(|(node, _)| *node == store.node.id());
+        providers::store(operations, &store.loaded.providers, is_alone).await?;
         operations.federation().start_jobs();
         targets::store(config, store.node.kv(), operations.outbound().clone()).await?;
     }

@@ -20,6 +20,7 @@ mod notify;
 mod partitions;
 use crate::notify::receiver;
 mod recover;
+mod scaling;
 mod slow_disks;
 mod snapshots;
 mod status;

@@ -81,6 +81,9 @@ pub struct JoinRequest {
     /// The machine's wall clock.
     #[prost(uint64, tag = "6")]
     pub wall_ms: u64,
+    /// The host name of the node to replace. If set, `replaces` is an ID that no node has.
+    #[prost(string, tag = "7")]
+    pub replaces_host: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JoinReply {

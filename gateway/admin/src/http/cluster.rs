@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 pub use minikv_http::cluster_view::{ClusterView, Invitation};
 use minikv_node::{ClusterError, ClusterVersion};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use super::cluster_status::{ClusterStatus, GroupLine, NodeLine};
+use super::node_name::NodeName;
 use super::wire::{Json, Path, Query};
 use super::{HttpState, answer, refusal};
 
@@ -183,6 +184,20 @@ pub enum NodeChange {
 pub struct NodeChanged {
     node: u64,
     done: NodeChange,
+}
+
+pub async fn change_named(
+    State(state): State<Arc<HttpState>>,
+    Path((name, what)): Path<(NodeName, NodeChange)>,
+    forced: Query<Forced>,
+) -> Response {
+    if state.cluster.is_none() {
+        return alone();
+    }
+    match name.resolve(state.probes.node()).await {
+        Ok(node) => change(State(state), Path((node, what)), forced).await,
+        Err(error) => error.into_response(),
+    }
 }
 
 pub async fn change(

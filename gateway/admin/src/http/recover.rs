@@ -10,12 +10,13 @@ use std::sync::Arc;
 
 use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode, Uri};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use minikv_node::{Node, RecoveryPlan, RecoveryRefused};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::alone;
+use super::node_name::NodeName;
 use super::{HttpState, answer, refusal};
 
 pub const PATH: &str = "/admin/v1/cluster/recover";
@@ -82,8 +83,8 @@ impl From<RecoveryPlan> for Recovery {
 
 #[derive(Deserialize, JsonSchema)]
 pub struct RecoveryQuery {
-    /// Comma-separated node IDs.
-    #[schemars(regex(pattern = "^[0-9]{1,9}(,[0-9]{1,9})*$"))]
+    /// Comma-separated node IDs or host names.
+    #[schemars(regex(pattern = r"^[\]\[A-Za-z0-9_.:-]{1,259}(,[\]\[A-Za-z0-9_.:-]{1,259})*$"))]
     lost: String,
     /// Required for POST: the incarnation that GET returned.
     incarnation: Option<u64>,
@@ -110,10 +111,13 @@ pub async fn answer_for(node: &Node, method: &Method, uri: &Uri) -> Response {
     let Ok(Query(asked)) = Query::<RecoveryQuery>::try_from_uri(uri) else {
         return bad("specify the lost nodes: ?lost=2,3");
     };
-    let lost = asked.lost.split(',').map(|node| node.trim().parse());
-    let Ok(lost) = lost.collect::<Result<Vec<u64>, _>>() else {
-        return bad("specify nodes by the IDs shown in the cluster status: ?lost=2,3");
-    };
+    let mut lost = Vec::new();
+    for name in asked.lost.split(',') {
+        match async { NodeName::parse(name)?.resolve(node).await }.await {
+            Ok(id) => lost.push(id),
+            Err(error) => return error.into_response(),
+        }
+    }
     let done = match (method, asked.incarnation) {
         (&Method::GET, _) => node.plan_recovery(&lost).await,
         (&Method::POST, Some(incarnation)) => node.give_up_nodes(&lost, incarnation).await,

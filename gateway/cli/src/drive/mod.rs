@@ -10,7 +10,6 @@ use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::http::drives::{DriveChanged, Purged};
 use minikv_model::config::Environment;
-use minikv_server::cluster::address::parse_node;
 use serde_json::json;
 
 use super::client::ClientCall;
@@ -49,7 +48,7 @@ enum DriveCommand {
     Add {
         /// The directory, on the node's machine
         path: PathBuf,
-        /// The node that has the directory; by default, the node that receives the command
+        /// ID or host name of the node that has the directory; by default, the node that receives the command
         #[arg(long)]
         node: Option<String>,
         #[command(flatten)]
@@ -187,10 +186,10 @@ async fn add(
     let usage = |why: String| Failure::new(Exit::Usage, why);
     let mut call = ClientCall::new(Method::POST).path(PATH).once();
     if let Some(node) = node {
-        let node = parse_node(&node).map_err(|error| usage(error.to_string()))?;
         if path.is_relative() {
             return Err(usage("with --node, the path must be absolute".to_owned()));
         }
+        let node = super::cluster::node_id(target, &node).await?;
         call = call.query("node", &node.to_string());
     }
     let path = absolute(target, path)?;

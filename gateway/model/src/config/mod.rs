@@ -139,7 +139,7 @@ documented! {
         ///
         /// The setting applies only while there is a single node. After that, use `minikv cluster replicas`.
         pub replicas: u32,
-        /// ID of a permanently lost node to replace; used with `join`. The new node takes over its replicas.
+        /// ID or host name of a permanently lost node to replace; used with `join`. The new node takes over its replicas.
         pub replace: Option<String>,
         /// Addresses of the other nodes, as NODE=HOST:PORT. Use this to restart a cluster after all of its addresses have changed.
         pub peers: Vec<String>,

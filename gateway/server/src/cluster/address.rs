@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
+use minikv_admin::http::node_name::NodeName;
 use minikv_model::config::{ListenAddr, LoadedConfig, SettingOrigin};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -25,6 +26,16 @@ pub fn parse_node(text: &str) -> Result<u64, AddressError> {
     };
     let node = node.filter(|node| *node > 0);
     node.ok_or_else(|| AddressError::Node(text.to_owned()))
+}
+
+/// Parses a node ID or a host name.
+pub fn parse_node_name(text: &str) -> Result<NodeName, AddressError> {
+    parse_node(text)
+        .map(NodeName::Id)
+        .or_else(|error| match NodeName::parse(text) {
+            Ok(host @ NodeName::Host(_)) => Ok(host),
+            _ => Err(error),
+        })
 }
 
 /// Checks only the syntax. Names are resolved on each connection.

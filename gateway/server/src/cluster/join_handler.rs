@@ -15,6 +15,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use minikv_admin::http::cluster::{Invitation, clock_error};
 use minikv_admin::http::gateways::{GatewayTokenError, GatewayTokenList, GatewayTokenService};
+use minikv_admin::http::node_name::{NodeName, NodeNameError};
 use minikv_base::env::clock;
 use minikv_base::ids::NodeId;
 use minikv_cluster::kv::KvError;
@@ -26,7 +27,7 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 use super::gateway_tokens::{self, TokensError};
-use super::initial::{InitialNodeState, Introduction, seal};
+use super::initial::{MemberReport, NodeReport, seal_report};
 use super::token::{JoinRole, JoinToken, TokenError};
 
 /// Name of the secret in group 0: certificate and private key of the cluster's CA.
@@ -68,6 +69,8 @@ pub struct JoinHandler {
     cluster: u128,
     this: u64,
     open: OnceLock<(Weak<Node>, Weak<ClusterNetwork>)>,
+    /// The length of this node's `initial-nodes`.
+    listed: OnceLock<usize>,
 }
 
 impl JoinHandler {
@@ -76,6 +79,7 @@ impl JoinHandler {
             cluster,
             this,
             open: OnceLock::new(),
+            listed: OnceLock::new(),
         }
     }
 
@@ -84,6 +88,10 @@ impl JoinHandler {
         let _ = self
             .open
             .set((Arc::downgrade(node), Arc::downgrade(network)));
+    }
+
+    pub(super) fn set_initial_nodes(&self, nodes: &[String]) {
+        self.listed.get_or_init(|| nodes.len());
     }
 
     fn parts(&self) -> Result<(Arc<Node>, Arc<ClusterNetwork>), JoinHandlerError> {
@@ -148,12 +156,16 @@ impl JoinHandler {
             &text,
             String::new(),
         )?;
-        let said = InitialNodeState::Member(Introduction {
+        let mut removed = node.cluster().await?;
+        removed.retain(|one| one.state == NodeState::Gone);
+        let said = NodeReport::Member(MemberReport {
             token: made.token,
             nodes: there(&node).await?,
+            removed: removed.iter().map(|one| one.id).collect(),
+            listed: self.listed.get().copied(),
         });
         let root = node.kv().root_credentials().await?;
-        seal(&root.secret_key, question, &said).ok_or(JoinHandlerError::NotReady)
+        seal_report(&root.secret_key, question, &said).ok_or(JoinHandlerError::NotReady)
     }
 
     /// Creates an invitation for gateways. It lists all nodes, because a restarted gateway must be
@@ -205,7 +217,12 @@ impl JoinHandler {
         })
     }
 
-    async fn take_in(&self, asked: JoinRequest) -> Result<JoinReply, JoinHandlerError> {
+    /// `host` names the node to replace.
+    async fn take_in(
+        &self,
+        asked: JoinRequest,
+        host: Option<String>,
+    ) -> Result<JoinReply, JoinHandlerError> {
         // Check the token first, because anyone can send a request and the following steps read
         // group 0.
         let token: JoinToken = asked.secret.parse()?;
@@ -226,7 +243,18 @@ impl JoinHandler {
         if let Some(ahead_ms) = node.clock_error_of(asked.clock_ahead_ms) {
             return Err(JoinHandlerError::Clock { ahead_ms });
         }
-        let replaces = (asked.replaces != 0).then_some(asked.replaces);
+        let replaces =
+            match host {
+                Some(host) => {
+                    Some(NodeName::Host(host).resolve(&node).await.map_err(
+                        |error| match error {
+                            NodeNameError::Unavailable(cause) => ClusterError::Kv(cause),
+                            error => ClusterError::Refused(error.to_string()),
+                        },
+                    )?)
+                }
+                None => (asked.replaces != 0).then_some(asked.replaces),
+            };
         if let Some(lost) = replaces
             && (lost == self.this || answers(&network, lost).await)
         {
@@ -352,16 +380,24 @@ async fn authority_once_founded(node: &Node) -> Result<Zeroizing<String>, JoinHa
 
 impl JoinAdmission for JoinHandler {
     fn admit(&self, asked: JoinRequest) -> BoxFuture<'_, Result<JoinReply, NotAdmitted>> {
-        Box::pin(async move {
-            let answer = self.take_in(asked).await;
-            answer.map_err(|error| {
-                tracing::warn!(%error, "rejected a node's join request");
-                match error.may_change() {
-                    true => NotAdmitted::NotNow(error.to_string()),
-                    false => NotAdmitted::Refused(error.to_string()),
-                }
-            })
-        })
+        Box::pin(async move { self.take_in(asked, None).await.map_err(not_admitted) })
+    }
+
+    fn admit_in_place_of(
+        &self,
+        asked: JoinRequest,
+        host: String,
+    ) -> BoxFuture<'_, Result<JoinReply, NotAdmitted>> {
+        Box::pin(async move { self.take_in(asked, Some(host)).await.map_err(not_admitted) })
+    }
+}
+
+fn not_admitted(error: JoinHandlerError) -> NotAdmitted {
+    tracing::warn!(%error, "rejected a node's join request");
+    if error.may_change() {
+        NotAdmitted::NotNow(error.to_string())
+    } else {
+        NotAdmitted::Refused(error.to_string())
     }
 }
 

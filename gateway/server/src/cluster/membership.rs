@@ -20,17 +20,20 @@
 
 use std::time::Duration;
 
+use minikv_admin::http::node_name::NodeName;
 use minikv_base::env::disk::DiskPath;
 use minikv_base::env::random;
 use minikv_model::config::{Config, Fsync, ListenAddr, LoadedConfig, Secret, ServerRole};
-use minikv_net::{Authority, JoinError, JoinReply, JoinRequest, NetError, NodeKey};
+use minikv_net::{
+    Authority, JoinError, JoinReply, JoinRequest, NetError, NodeKey, ask_to_join_in_place_of,
+};
 use minikv_node::{
     Cluster, ClusterVersion, Founders, Joining, Presence, StartError, StoredNode, lock, stored_node,
 };
 use zeroize::Zeroizing;
 
 use super::address::{
-    AddressError, listen_addr, own_address, parse_address, parse_node, parse_peer,
+    AddressError, listen_addr, own_address, parse_address, parse_node_name, parse_peer,
 };
 use super::gateway;
 use super::initial::{self, BootstrapDecision, InitialError, Port};
@@ -171,7 +174,7 @@ pub(crate) async fn of_in(
         ..Presence::default()
     };
     let (mut stored, mut file) = look(dir)?;
-    let mut replaces = given(&config.replace).map(parse_node).transpose()?;
+    let mut replaces = given(&config.replace).map(parse_node_name).transpose()?;
     let mut join = config.join.clone().unwrap_or_else(|| Secret::new(""));
     let is_new = stored.is_none() && !file.as_ref().is_some_and(MemberFile::is_member);
     let mut max_initial_version = None;
@@ -186,7 +189,7 @@ pub(crate) async fn of_in(
                 join = found;
                 // If this node already has a key, it has tried to join before and the cluster
                 // already knows this disk.
-                replaces = replaces.or(before.filter(|_| file.is_none()));
+                replaces = replaces.or(before.filter(|_| file.is_none()).map(NodeName::Id));
             }
         }
     }
@@ -401,6 +404,16 @@ impl JoinTarget {
         key: &NodeKey,
         asked: &JoinRequest,
     ) -> Result<JoinReply, MemberError> {
+        self.ask_in_place_of(key, asked, None).await
+    }
+
+    /// Like `ask`. `host` names the node to replace.
+    async fn ask_in_place_of(
+        &self,
+        key: &NodeKey,
+        asked: &JoinRequest,
+        host: Option<&str>,
+    ) -> Result<JoinReply, MemberError> {
         let asked = JoinRequest {
             secret: self.token.text().expose().to_owned(),
             public_key: key.public_key(),
@@ -411,7 +424,8 @@ impl JoinTarget {
             let mut failed = None;
             for address in &self.addresses {
                 let fingerprint = &self.token.fingerprint;
-                match minikv_net::ask_to_join(address, fingerprint, key, asked.clone()).await {
+                match ask_to_join_in_place_of(address, fingerprint, key, asked.clone(), host).await
+                {
                     Ok(joined) => return Ok(joined),
                     Err(cause) => {
                         let may_change = matches!(cause, JoinError::Unreachable { .. });
@@ -441,7 +455,7 @@ async fn join_with(
     dir: &DiskPath,
     file: Option<MemberFile>,
     presence: Presence,
-    replaces: Option<u64>,
+    replaces: Option<NodeName>,
 ) -> Result<ClusterMember, MemberError> {
     let config = &loaded.config;
     let invited = JoinTarget::of(join, config)?;
@@ -472,14 +486,19 @@ async fn join_with(
         disk: key.name().to_vec(),
         peers: presence.peers,
     };
+    let (replaces, host) = match &replaces {
+        Some(NodeName::Id(id)) => (*id, None),
+        Some(NodeName::Host(host)) => (0, Some(host.as_str())),
+        None => (0, None),
+    };
     let asked = JoinRequest {
         zone: presence.zone.clone(),
         weight: 1,
-        replaces: replaces.unwrap_or_default(),
+        replaces,
         address: presence.address.clone(),
         ..JoinRequest::default()
     };
-    let joined = invited.ask(&key, &asked).await?;
+    let joined = invited.ask_in_place_of(&key, &asked, host).await?;
     tracing::info!(
         node = joined.node,
         cluster = format!("{:032x}", joined.cluster),

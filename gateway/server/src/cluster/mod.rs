@@ -8,6 +8,8 @@
 //!   keyring_sync  one key ring for all nodes
 //!   waiting       the response to clients while there is no quorum
 //!   initial       machines that are started together form a cluster automatically
+//!   rollout       when Kubernetes may restart the first node of a growing cluster
+//!   removed       what a removed node says, and when a new pod may reuse its volumes
 //! ```
 //! Elsewhere: connections between nodes (the `minikv-net` package), all replicated state
 //! (`minikv_core`).
@@ -20,6 +22,8 @@ pub mod join_handler;
 pub mod keyring_sync;
 pub mod member_file;
 pub mod membership;
+pub(crate) mod removed;
+pub(crate) mod rollout;
 pub mod token;
 pub mod waiting;
 
@@ -157,6 +161,7 @@ impl ClusterNode {
             tokio::spawn(renewing);
             return;
         }
+        self.desk.set_initial_nodes(&config.initial_nodes);
         self.desk.open(node, &self.network);
         let job = node.kv().jobs().register("gateway-tokens");
         tokio::spawn(gateway_tokens::follow(Arc::downgrade(node), job));

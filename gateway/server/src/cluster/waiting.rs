@@ -184,7 +184,7 @@ pub(crate) async fn for_majority_in(
         return Ok((ports, root));
     }
     tracing::warn!(
-        "no majority of the cluster is reachable yet; this node starts serving as soon as one is. If the other nodes are permanently lost, run: minikv cluster recover --lost NODE,..."
+        "no majority of the cluster is reachable yet; this node starts serving as soon as one is. To see which nodes are down, run: minikv cluster status"
     );
     service_manager::ready("waiting for a majority of the cluster");
     let [s3, http] = ports;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{invalid, manager, parse_choice, respond};
 use crate::http::HttpState;
+use crate::http::node_name::NodeName;
 use crate::http::wire::Query;
 
 #[derive(Deserialize, JsonSchema)]
@@ -18,7 +19,7 @@ use crate::http::wire::Query;
 pub struct ImpactQuery {
     /// `drain-drive`, `remove-drive`, `drain-node`, `remove-node` or `set-scheme`.
     change: String,
-    /// The ID of the drive or node, or the scheme.
+    /// The ID of the drive, the ID or host name of the node, or the scheme.
     subject: String,
 }
 
@@ -41,8 +42,16 @@ fn parse(ImpactQuery { change, subject }: &ImpactQuery) -> Result<PlannedChange,
 
 pub async fn get(
     State(state): State<Arc<HttpState>>,
-    Query(query): Query<ImpactQuery>,
+    Query(mut query): Query<ImpactQuery>,
 ) -> Response {
+    if query.change.ends_with("-node")
+        && let Ok(name) = NodeName::parse(&query.subject)
+    {
+        match name.resolve(state.probes.node()).await {
+            Ok(node) => query.subject = node.to_string(),
+            Err(error) => return invalid(&error.to_string()),
+        }
+    }
     let change = match parse(&query) {
         Ok(change) => change,
         Err(error) => return invalid(&format!("invalid `change` or `subject`: {error}")),

@@ -12,7 +12,7 @@
 //!
 //! Elsewhere: what each operation checks and does (`DriveManager`).
 
-mod findings;
+pub(super) mod findings;
 pub mod impact;
 mod node_drain;
 mod report;
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use minikv_base::env::clock;
 use minikv_cluster::kv::{KvError, Refusal};
 use minikv_node::drives::{
@@ -37,6 +37,7 @@ pub(super) use self::node_drain::add_draining_nodes;
 pub use self::node_drain::waits_for_drives;
 pub use self::report::{DriveLine, DriveList, ErasureReport, ErasureResponse, NodeDriveSummary};
 pub use self::report::{DriveListResponse, SnapshotReport};
+use super::node_name::NodeName;
 use super::wire::{Path, Query};
 use super::{HttpState, answer, refusal};
 
@@ -95,14 +96,21 @@ pub struct DriveChanged {
 pub struct AddDriveQuery {
     /// An absolute path on the node. The directory must be empty, or a drive of this cluster.
     path: PathBuf,
-    /// The node that has the directory. The default is the node that receives the request.
-    node: Option<u64>,
+    /// The ID or host name of the node that has the directory. The default is the node that receives the request.
+    node: Option<NodeName>,
 }
 
 pub async fn add(
     State(state): State<Arc<HttpState>>,
     Query(AddDriveQuery { path, node }): Query<AddDriveQuery>,
 ) -> Response {
+    let node = match node {
+        Some(name) => match name.resolve(state.probes.node()).await {
+            Ok(node) => Some(node),
+            Err(error) => return error.into_response(),
+        },
+        None => None,
+    };
     let added = manager(&state).add(node, &path).await;
     respond(added.map(|id| DriveChanged { id }))
 }

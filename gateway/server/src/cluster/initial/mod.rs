@@ -16,12 +16,14 @@
 //! Elsewhere: joining (`membership`), tokens (`join_handler`).
 
 mod probe;
+mod report;
 mod sealed;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -30,16 +32,21 @@ use http::{Method, Request, Response, StatusCode};
 use minikv_admin::http::access::Gate;
 use minikv_admin::http::cluster::{INITIAL_NODES, InitialQuestion, Introduced};
 use minikv_admin::http::guard;
+use minikv_admin::http::health::has_parameter;
 use minikv_base::env::random;
 use minikv_listener::endpoint::Endpoint;
 use minikv_model::config::{Config, Secret, TlsMode};
 use minikv_node::ClusterVersion;
 use minikv_s3::error::refusal;
+pub use probe::{PeerProbe, ProbeError};
+pub use report::{MemberReport, NodeReport};
 pub use sealed::seal;
+pub(super) use sealed::seal_report;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
 use super::address::{AddressError, parse_address};
+use super::rollout;
 use super::waiting::local_gate;
 use crate::body::ClientBody;
 use crate::connection::Handler;
@@ -178,7 +185,9 @@ pub(super) async fn meet_with_version(
     nodes.sort();
     nodes.dedup();
     let this = random::u64();
+    let allows_rollout = Arc::new(AtomicBool::new(false));
     let answering = BootstrapHandler {
+        allows_rollout: allows_rollout.clone(),
         this,
         // A new node has no credentials file yet, on whatever disk.
         gate: Arc::new(local_gate(config, &(&config.data_dir).into()).ok_or(InitialError::Keys)?),
@@ -187,7 +196,7 @@ pub(super) async fn meet_with_version(
     let (stopper, stop) = stopper();
     let second = second_handle(port.listener).map_err(InitialError::Port)?;
     Endpoint::new(second, &config.limits, port.tls.clone(), stop).serve_http1(answering);
-    let asker = probe::PeerProbe {
+    let asker = PeerProbe {
         access_key,
         secret_key,
         is_https: port.tls.is_some(),
@@ -196,7 +205,11 @@ pub(super) async fn meet_with_version(
     let met = loop {
         let replies = join_all(nodes.iter().map(|node| asker.ask(node))).await;
         let version = replies.iter().flatten().map(|(_, reads)| *reads).min();
-        let said = replies.into_iter().map(|reply| reply.map(|(said, _)| said));
+        allows_rollout.store(rollout::waits_only_for_restart(&replies), Ordering::Release);
+        let said = replies.into_iter().map(|reply| match reply {
+            Ok((report, _)) => Ok(report.into()),
+            Err(error) => Err(error.to_string()),
+        });
         let said: Vec<_> = said.collect();
         match decide(this, address, &said) {
             Ok(met) => break (met, version),
@@ -224,6 +237,7 @@ struct BootstrapHandler {
     this: u64,
     gate: Arc<Gate>,
     secret: Secret,
+    allows_rollout: Arc<AtomicBool>,
 }
 
 impl Handler for BootstrapHandler {
@@ -233,6 +247,12 @@ impl Handler for BootstrapHandler {
         let is_question = request.method() == Method::POST && request.uri().path() == INITIAL_NODES;
         match request.uri().path() {
             "/livez" | "/health/live" => Response::new(Body::from("ok\n")),
+            "/readyz"
+                if has_parameter(request.uri(), "rollout")
+                    && self.allows_rollout.load(Ordering::Acquire) =>
+            {
+                Response::new(Body::from("ok\n"))
+            }
             _ if is_question => match guard::admit(&self.gate, request.map(Body::new)).await {
                 Ok(request) => self.answer_node(request).await,
                 Err(refused) => refused,

@@ -19,12 +19,22 @@ use minikv_service::outbound::proxy::Proxies;
 use minikv_service::outbound::retry::RetryPolicy;
 use minikv_service::outbound::store::{RemoteStore, StoreCredentials, StoreRequest};
 use minikv_service::outbound::trust::unverified_connector;
+use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
-use super::{InitialNodeState, sealed};
+use super::{NodeReport, sealed};
 
 pub const MAX_BYTES: usize = 64 << 10;
+const MAX_STATUS_BYTES: usize = 4 << 20;
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, thiserror::Error)]
+pub enum ProbeError {
+    #[error("{0} is a standalone store; restart it with --advertise-addr")]
+    Standalone(String),
+    #[error("{0}")]
+    Failed(String),
+}
 
 pub struct PeerProbe<'a> {
     pub access_key: &'a str,
@@ -35,17 +45,37 @@ pub struct PeerProbe<'a> {
 }
 
 impl PeerProbe<'_> {
-    /// Returns the node's state and the newest cluster version that it supports. The error is a
-    /// human-readable reason.
-    pub async fn ask(&self, node: &str) -> Result<(InitialNodeState, ClusterVersion), String> {
+    /// Returns the node's state and the newest cluster version that it supports.
+    pub async fn ask(&self, node: &str) -> Result<(NodeReport, ClusterVersion), ProbeError> {
         match tokio::time::timeout(TIMEOUT, self.exchange(node)).await {
-            Ok(Ok(said)) => Ok(said),
-            Ok(Err(why)) => Err(format!("{node}: {why}")),
-            Err(_) => Err(format!("{node} is not responding")),
+            Ok(Ok(Some(said))) => Ok(said),
+            Ok(Ok(None)) => Err(ProbeError::Standalone(node.to_owned())),
+            Ok(Err(why)) => Err(ProbeError::Failed(format!("{node}: {why}"))),
+            Err(_) => Err(ProbeError::Failed(format!("{node} is not responding"))),
         }
     }
 
-    async fn exchange(&self, node: &str) -> Result<(InitialNodeState, ClusterVersion), String> {
+    /// Reads a route of the admin API. Unlike a report, the response does not prove who sent it.
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        node: &str,
+        path: &str,
+    ) -> Result<T, ProbeError> {
+        let failed = |why: String| ProbeError::Failed(format!("{node}{path}: {why}"));
+        let request = StoreRequest::new(Method::GET, path.to_owned())
+            .signed_for("minikv", Some(hex(&Sha256::digest([]))))
+            .response_limit(MAX_STATUS_BYTES);
+        let response = self.client(node).map_err(failed)?.try_once(request).await;
+        match response.map_err(|cause| failed(cause.to_string()))? {
+            (StatusCode::OK, response) => {
+                serde_json::from_slice(&response.body).map_err(|cause| failed(cause.to_string()))
+            }
+            (status, _) => Err(failed(format!("it responded with {status}"))),
+        }
+    }
+
+    /// Returns `None` for a standalone store.
+    async fn exchange(&self, node: &str) -> Result<Option<(NodeReport, ClusterVersion)>, String> {
         let mut question = [0; 32];
         random::fill(&mut question);
         let question = hex(&question);
@@ -59,7 +89,7 @@ impl PeerProbe<'_> {
                     let said = sealed::open(self.secret_key.expose(), &question, &reply.sealed)?;
                     Some((said, reply.reads()))
                 });
-                said.ok_or_else(|| {
+                said.map(Some).ok_or_else(|| {
                     "it has different root credentials, or is not a minikv node".to_owned()
                 })
             }
@@ -67,7 +97,7 @@ impl PeerProbe<'_> {
                 "it rejects this node's root credentials, which must be the same on all nodes"
                     .to_owned(),
             ),
-            StatusCode::CONFLICT => Err("it is a standalone store".to_owned()),
+            StatusCode::CONFLICT => Ok(None),
             status => Err(format!("it responded with {status}")),
         }
     }

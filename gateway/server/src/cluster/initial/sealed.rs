@@ -12,9 +12,10 @@ use minikv_base::env::random;
 use minikv_model::object::encryption::keys::DataKey;
 use ring::aead::{Aad, LessSafeKey, Nonce};
 use ring::hmac;
+use serde::Serialize;
 use zeroize::Zeroizing;
 
-use super::InitialNodeState;
+use super::{InitialNodeState, NodeReport};
 
 const PURPOSE: &[u8] = b"minikv initial nodes 1\0";
 const SALT: usize = 32;
@@ -36,6 +37,10 @@ fn nonce() -> Nonce {
 }
 
 pub fn seal(secret: &str, question: &str, said: &InitialNodeState) -> Option<String> {
+    seal_report(secret, question, said)
+}
+
+pub(crate) fn seal_report(secret: &str, question: &str, said: &impl Serialize) -> Option<String> {
     let mut salt = [0; SALT];
     random::fill(&mut salt);
     let mut text = serde_json::to_vec(said).ok()?;
@@ -46,7 +51,7 @@ pub fn seal(secret: &str, question: &str, said: &InitialNodeState) -> Option<Str
 }
 
 /// Returns `None` if the sender does not know the secret or responded to a different challenge.
-pub fn open(secret: &str, question: &str, sealed: &str) -> Option<InitialNodeState> {
+pub fn open(secret: &str, question: &str, sealed: &str) -> Option<NodeReport> {
     let mut sealed = BASE64.decode(sealed).ok()?;
     let (salt, text) = sealed.split_at_mut_checked(SALT)?;
     let key = key(secret, question, salt);
@@ -63,7 +68,7 @@ mod tests {
     fn response_decrypts_only_with_its_challenge_and_secret() {
         let said = InitialNodeState::Empty(7);
         let sealed = seal("secret", "q1", &said).unwrap();
-        assert_eq!(open("secret", "q1", &sealed), Some(said));
+        assert_eq!(open("secret", "q1", &sealed), Some(NodeReport::Empty(7)));
         for (secret, question) in [("another", "q1"), ("secret", "q2")] {
             assert_eq!(open(secret, question, &sealed), None);
         }
