@@ -18,8 +18,8 @@ $here/node_modules/.bin/eslint --config $here/eslint.config.js --max-warnings 0 
 [ $# -gt 0 ] || set -- walk sso objects transfers history settings access administration overview
 for suite in "$@"; do
   profiles=${PROFILES:-desktop phone}
-  # These two open their own phone-sized pages.
-  case $suite in walk | sso) profiles=desktop ;; esac
+  # These open their own phone-sized pages.
+  case $suite in walk | sso | screens) profiles=desktop ;; esac
   for profile in $profiles; do
     echo "# $suite ($profile)"
     MINIKV=$bin PROFILE=$profile timeout "${TIME_LIMIT:-600}" node "$here/$suite.js"

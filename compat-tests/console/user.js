@@ -77,7 +77,10 @@ export async function submit(action, fields = {}) {
   await fill(fields);
   await press(action, dialog);
   await dialog.waitFor({ state: "detached" });
+  await keepsFocus();
 }
+
+export const keepsFocus = () => page.waitForFunction(() => document.activeElement !== document.body);
 
 export async function select(...names) {
   for (const name of names) await press(page.getByLabel(`Select ${name}`, { exact: true }));

@@ -2,6 +2,7 @@
 
 import { html, render, useEffect, useRef, useState } from "./vendor/htm-preact.js";
 import { goOn, readSession, signOut, whenOthersSignIn, whenSessionChanges } from "./lib/api.js";
+import { keepFocus } from "./lib/focus.js";
 import { visible } from "./lib/format.js";
 import { Icon } from "./lib/icons.js";
 import { link, useRoute } from "./lib/route.js";
@@ -165,4 +166,5 @@ function App({ failure }) {
 }
 
 const failure = await finishSingleSignOn().catch((/** @type {Error} */ error) => error.message);
+keepFocus();
 render(html`<${App} failure=${failure} />`, document.body);

@@ -1,6 +1,8 @@
 //! Tests a real server's console with the requests that a browser sends. `compat-tests/console/run.sh`
 //! walks through its pages.
 
+mod usable_buckets;
+
 use std::path::Path;
 
 use minikv_tests::Poller;
@@ -163,6 +165,8 @@ fn page_is_public_and_allows_only_its_own_scripts() {
         ("/console/app.js", 200),
         ("/console/nothing.js", 404),
         ("/console/../Cargo.toml", 404),
+        ("/console/v1/buckets", 403),
+        ("/console/v1/ca.pem", 404),
         ("/console/v1/clients", 403),
         ("/console/v1/rights?bucket=demo", 403),
     ] {

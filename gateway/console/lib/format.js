@@ -63,6 +63,7 @@ export function counted(count, one, many = `${one}s`) {
 
 const day = new Intl.DateTimeFormat("en", { day: "numeric", month: "short" });
 const dayOfYear = new Intl.DateTimeFormat("en", { day: "numeric", month: "short", year: "numeric" });
+const utcDay = new Intl.DateTimeFormat("en", { day: "numeric", month: "short", year: "numeric", timeZone: "UTC" });
 const clock = new Intl.DateTimeFormat("en", { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 // With the offset, so that the time can be pasted into a command.
 const exact = new Intl.DateTimeFormat("en", { day: "numeric", month: "short", year: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23", timeZoneName: "shortOffset" });
@@ -78,6 +79,11 @@ export function time(when) {
   const now = new Date();
   if (date.toDateString() === now.toDateString()) return clock.format(date);
   return (date.getFullYear() === now.getFullYear() ? day : dayOfYear).format(date);
+}
+
+/** For a value that records only a day, as its midnight in UTC. In local time, that can be the day before. @param {string} when */
+export function calendarDay(when) {
+  return `${utcDay.format(new Date(when))} (UTC)`;
 }
 
 /** @param {string | number} when */

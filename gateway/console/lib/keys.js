@@ -3,7 +3,7 @@
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path, signIn } from "./api.js";
 import { Confirm, Dialog, Form } from "./dialogs.js";
-import { exactTime, time } from "./format.js";
+import { calendarDay, exactTime } from "./format.js";
 import { Icon } from "./icons.js";
 import { link } from "./route.js";
 import { Code, Field, Switch, Tag, useWork } from "./ui.js";
@@ -74,7 +74,7 @@ export function Keys({ keys, mayChange, reload, session, show }) {
               ${key.name && html`<b>${key.name}</b>${" "}`}<code>${key.access_key}</code>
               ${key.description && html`<small>${key.description}</small>`}
               <small>
-                ${key.last_used ? `Last used ${time(key.last_used)}` : "Never used"}${key.expires ? ` · expires ${exactTime(key.expires)}` : ""}${key.policy ? " · restricted by a policy" : ""}${key.access_key ===
+                ${key.last_used ? `Last used ${calendarDay(key.last_used)}` : "Never used"}${key.expires ? ` · expires ${exactTime(key.expires)}` : ""}${key.policy ? " · restricted by a policy" : ""}${key.access_key ===
                 session.access_key
                   ? " · current session"
                   : ""}

@@ -2,6 +2,8 @@
 
 import { html } from "../vendor/htm-preact.js";
 import { ask, path } from "./api.js";
+import { parseGrant } from "./grants.js";
+import { Tag } from "./ui.js";
 
 /** @typedef {{ name: string, tenant: string, enabled: boolean, policies: string[], access_keys: number, created: string, may_manage: boolean, groups: string[], self_service_keys: boolean, display_name?: string, removed: boolean }} User */
 /** @typedef {{ name: string, tenant?: string, built_in: boolean, about?: string, may_give: boolean }} Policy */
@@ -15,6 +17,12 @@ export async function load(session) {
     users: /** @type {User[]} */ (users.users),
     policies: /** @type {Policy[]} */ (known.policies),
   };
+}
+
+/** @param {{ names: string[] }} props */
+export function AttachedPolicies({ names }) {
+  const tags = names.filter((name) => !parseGrant(name)).map((name) => html`<${Tag} key=${name} text=${name} />`);
+  return html`<p class="wrap">${tags.length > 0 ? tags : `No ${names.length > 0 ? "other " : ""}policies are attached directly.`}</p>`;
 }
 
 /** @param {{ all: Policy[], chosen: string[] }} props */
@@ -33,13 +41,13 @@ export function Policies({ all, chosen }) {
 }
 
 /**
- * The policies that this session can attach to users of a tenant.
+ * The policies that this session can attach to users of a tenant. Grants of buckets have their own list.
  *
  * @param {Policy[]} policies
  * @param {string | undefined} tenant
  */
 export function givenIn(policies, tenant) {
-  return policies.filter((policy) => policy.may_give && (policy.tenant === undefined || policy.tenant === tenant));
+  return policies.filter((policy) => policy.may_give && !parseGrant(policy.name) && (policy.tenant === undefined || policy.tenant === tenant));
 }
 
 /** @param {Record<string, string>} fields */

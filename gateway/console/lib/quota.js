@@ -17,6 +17,13 @@ function objectsFor(size) {
   return Math.max(1000, Math.floor(size / 1024));
 }
 
+/** The bytes in a size field, or `undefined` if it is blank. @param {string} text */
+export function parseSize(text) {
+  const size = text.trim() ? readBytes(text) : undefined;
+  if (size === null) throw new Error("Invalid size. Enter a value such as 500 MiB, 10 GiB or 2 TB.");
+  return size;
+}
+
 /** @param {{ kind: "tenants" | "buckets", quota: Quota, close: () => void, reload: () => void }} props */
 export function QuotaForm({ kind, quota, close, reload }) {
   const { name, limit_bytes: size, limit_objects: objects } = quota;
@@ -34,11 +41,8 @@ export function QuotaForm({ kind, quota, close, reload }) {
   };
   const send = async (/** @type {Record<string, string>} */ fields) => {
     const asked = new URLSearchParams();
-    if (fields.bytes.trim()) {
-      const wanted = readBytes(fields.bytes);
-      if (wanted === null) throw new Error("Invalid size. Enter a value such as 500 MiB, 10 GiB or 2 TB.");
-      asked.set("bytes", String(wanted));
-    }
+    const wanted = parseSize(fields.bytes);
+    if (wanted !== undefined) asked.set("bytes", String(wanted));
     if (fields.objects.trim()) asked.set("objects", fields.objects.trim());
     if (asked.size > 0) {
       await ask("PUT", `${where}?${asked}`);

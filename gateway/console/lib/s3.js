@@ -142,22 +142,19 @@ export async function checksum(body) {
 
 // ---- buckets ----
 
-/** @returns {Promise<{ name: string, created: string }[]>} */
+/** The buckets that the user may use, even if it may not call ListBuckets. */
 export async function listBuckets() {
-  const buckets = [];
-  /** @type {Record<string, string>} */
-  const query = { "max-buckets": "1000" };
-  do {
-    const found = root(await s3({ query }));
-    for (const bucket of found.querySelectorAll("Buckets > Bucket")) buckets.push({ name: text(bucket, "Name"), created: text(bucket, "CreationDate") });
-    query["continuation-token"] = text(found, "ContinuationToken");
-  } while (query["continuation-token"]);
-  return buckets;
+  /** @type {{ buckets: { name: string, created: string }[] }} */
+  const { buckets } = await ask("GET", "/console/v1/buckets");
+  return buckets.sort((one, other) => (one.name < other.name ? -1 : 1));
 }
 
-/** @param {string} bucket */
-export async function createBucket(bucket) {
-  await s3({ method: "PUT", bucket });
+/**
+ * @param {string} bucket
+ * @param {boolean} withLock
+ */
+export async function createBucket(bucket, withLock) {
+  await s3({ method: "PUT", bucket, headers: withLock ? { "x-amz-bucket-object-lock-enabled": "true" } : {} });
 }
 
 /** @param {string} bucket */

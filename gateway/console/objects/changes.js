@@ -128,7 +128,7 @@ export function Changes({ bucket, prefix }) {
     ${gap && html`<p class="refused" role="alert">Some changes are missing because the connection was down for too long.</p>`}
     ${shown.length === 0 && state !== "refused" && html`<${Empty} title="No changes yet" icon="clock"><p>Changes appear here when objects are written or deleted.</p><//>`}
     ${shown.length > 0 &&
-    html`<table class="list trail feed">
+    html`<table class="list trail feed stacked">
       <thead><tr><th>Time</th><th>Event</th><th>Object</th></tr></thead>
       <tbody>
         ${shown.map(({ id, at, type, key, isNew }) => {

@@ -2,8 +2,7 @@
 
 import { html, useEffect, useLayoutEffect, useRef, useState } from "../vendor/htm-preact.js";
 import { Refused } from "../lib/api.js";
-import { number, visible } from "../lib/format.js";
-import { Icon } from "../lib/icons.js";
+import { visible } from "../lib/format.js";
 import { go, link } from "../lib/route.js";
 import { listObjects } from "../lib/s3.js";
 import { Empty, Search, useUnmountSignal, useWork } from "../lib/ui.js";
@@ -12,7 +11,7 @@ import { DeleteItems } from "./delete.js";
 import { downloadItems } from "./download.js";
 import { ListingStatus, useListing } from "./listing.js";
 import { ObjectPanel } from "./panel.js";
-import { useSelection } from "./selection.js";
+import { SelectionBar, useSelection } from "./selection.js";
 import { EntryTable } from "./table.js";
 import { Transfer } from "./transfer.js";
 
@@ -76,23 +75,18 @@ function useReloadAfterUploads(bucket, prefix, listing) {
 }
 
 /** @param {{ selection: import("./selection.js").Selection, can: string[], offersFolder: boolean, download: () => Promise<void>, act: (kind: string) => void }} props */
-function SelectionBar({ selection, can, offersFolder, download, act }) {
-  const { items, isFolder, isAll } = selection;
+function SelectionActions({ selection, can, offersFolder, download, act }) {
+  const { items, isFolder } = selection;
   const [busy, run] = useWork();
   const [mayRead, mayWrite, mayDelete] = ["GetObject", "PutObject", "DeleteObject"].map((action) => can.includes(`s3:${action}`));
   const isSingle = items.length === 1 && !isFolder;
-  return html`<div class="selection" role="group" aria-label="Selection">
-    <span class="summary">
-      <button class="quiet" aria-label="Clear selection" onClick=${selection.clear}><${Icon} name="close" /></button>
-      <span class="chosen" role="status">${isFolder ? "Whole folder" : number(items.length)} selected</span>
-      ${isAll && !isFolder && offersFolder && html`<button class="plain" onClick=${selection.selectFolder}>Select the whole folder</button>`}
-    </span>
+  return html`<${SelectionBar} selection=${selection} offersFolder=${offersFolder}>
     ${mayRead && html`<button key="download" class="button" disabled=${busy} onClick=${() => run(download)}>${isSingle && !items[0].folder ? "Download" : "Download ZIP"}</button>`}
     ${mayRead && html`<button key="copy" class="button" onClick=${() => act("copy")}>Copy</button>`}
     ${mayRead && mayDelete && html`<button key="move" class="button" onClick=${() => act("move")}>Move</button>`}
     ${mayRead && mayDelete && mayWrite && isSingle && html`<button key="rename" class="button" onClick=${() => act("rename")}>Rename</button>`}
     ${mayDelete && html`<button key="delete" class="button danger" onClick=${() => act("delete")}>Delete</button>`}
-  </div>`;
+  <//>`;
 }
 
 /**
@@ -142,7 +136,7 @@ export function Contents({ bucket, prefix, object, can, session, unlisted, child
       <${ListingStatus} listing=${listing} isSorted=${isSorted} isFiltered=${text !== "" && mode !== "prefix"} />
     </div>
     ${selection.items.length > 0 &&
-    html`<${SelectionBar}
+    html`<${SelectionActions}
       selection=${selection}
       can=${can}
       offersFolder=${!text && !listing.isComplete}

@@ -2,16 +2,21 @@
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { Confirm } from "../lib/dialogs.js";
-import { baseName, counted, visible } from "../lib/format.js";
+import { counted, number, visible } from "../lib/format.js";
 import { link } from "../lib/route.js";
 import { deleteObjects, isConfigured, listVersions } from "../lib/s3.js";
 import { Empty, tell, useLoad, useUnmountSignal, useWork } from "../lib/ui.js";
 import { ListingStatus, useListing } from "./listing.js";
+import { SelectionBar, describeItems, useSelection } from "./selection.js";
 import { EntryTable } from "./table.js";
 
 /** @typedef {import("../lib/s3.js").Entry} Entry */
 /** @typedef {import("../lib/s3.js").Version} Version */
+/** @typedef {import("./selection.js").Item} Item */
 /** @typedef {{ after?: Record<string, string>, markers: Version[], listed?: string }} Cursor `markers` belong to a key that continues on the next page. */
+
+/** How many items are restored at a time. */
+const CONCURRENCY = 6;
 
 /**
  * Reads one page of versions. For each deleted object, returns the newest version and the delete markers above it.
@@ -59,37 +64,62 @@ async function readPage(bucket, prefix, cursor, signal) {
 }
 
 /**
+ * Yields an item's deleted objects, a page at a time.
+ *
  * @param {string} bucket
- * @param {Entry} entry
+ * @param {Item} item
  * @param {AbortSignal} signal
- * @param {(count: number) => void} [progress]
  */
-async function restore(bucket, { key, folder }, signal, progress) {
-  let count = 0;
+async function* deletedObjects(bucket, { key, folder }, signal) {
   /** @type {Cursor | undefined} */
   let cursor = { markers: [] };
   while (cursor) {
     const page = await findDeleted(bucket, key, cursor, signal);
-    const objects = page.found.filter(({ version }) => folder || version.key === key);
-    const markers = objects.flatMap((object) => object.markers);
-    for (let at = 0; at < markers.length; at += 1000) {
-      const [failed] = await deleteObjects(bucket, markers.slice(at, at + 1000));
-      if (failed) throw new Error(`Failed to restore "${failed.key}": ${failed.message}`);
-    }
-    count += objects.length;
-    progress?.(count);
+    yield page.found.filter(({ version }) => folder || version.key === key);
     cursor = folder || page.next?.markers[0]?.key === key ? page.next : undefined;
   }
-  tell(`Restored ${counted(count, "object")}.`);
 }
 
-/** @param {{ bucket: string, entry: Entry, close: () => void, done: () => void }} props */
-function RestoreFolder({ bucket, entry, close, done }) {
+/**
+ * An object that the server rejects does not stop the others.
+ *
+ * @param {string} bucket
+ * @param {Item[]} items
+ * @param {AbortSignal} signal
+ * @param {(count: number) => void} [progress]
+ */
+async function restore(bucket, items, signal, progress) {
+  let [restored, failed, reason] = [0, 0, ""];
+  const queue = items.values();
+  const work = async () => {
+    for (const item of queue) {
+      for await (const objects of deletedObjects(bucket, item, signal)) {
+        const markers = objects.flatMap((object) => object.markers);
+        const errors = [];
+        for (let at = 0; at < markers.length; at += 1000) errors.push(...(await deleteObjects(bucket, markers.slice(at, at + 1000))));
+        const rejected = new Set(errors.map(({ key }) => key)).size;
+        if (rejected > 0) reason ||= `"${errors[0].key}": ${errors[0].message}`;
+        failed += rejected;
+        restored += objects.length - rejected;
+        progress?.(restored);
+      }
+    }
+  };
+  for (const result of await Promise.allSettled(Array.from({ length: CONCURRENCY }, work))) if (result.status === "rejected") throw result.reason;
+  if (failed > 0) throw new Error(`Restored ${number(restored)} of ${counted(restored + failed, "object")}. Failed to restore ${reason}`);
+  tell(`Restored ${counted(restored, "object")}.`);
+}
+
+/** @param {{ bucket: string, prefix: string, items: Item[], close: () => void, done: () => void }} props */
+function RestoreItems({ bucket, prefix, items, close, done }) {
   const [count, setCount] = useState(0);
   const closed = useUnmountSignal();
-  return html`<${Confirm} title=${`Restore ${baseName(entry.key)}/?`} action="Restore" safe close=${close} work=${() => restore(bucket, entry, closed, setCount).finally(done)}>
-    <p>This restores every deleted object in the folder and its subfolders, whenever it was deleted.</p>
-    <p>To undo only recent changes, <a href=${link("buckets", `${bucket}/${entry.key}`, { show: "rewind" })}>restore the folder to a point in time</a>.</p>
+  const rewind = link("buckets", `${bucket}/${items.length === 1 ? items[0].key : prefix}`, { show: "rewind" });
+  return html`<${Confirm} title=${`Restore ${describeItems(bucket, prefix, items)}?`} action="Restore" safe close=${close} work=${() => restore(bucket, items, closed, setCount).finally(done)}>
+    ${items.some(({ folder }) => folder)
+      ? html`<p>This restores every deleted object in a selected folder and its subfolders, whenever it was deleted.</p>
+          <p>To undo only recent changes, <a href=${rewind}>restore the folder to a point in time</a>.</p>`
+      : html`<p>The last version of each object becomes its current version again.</p>`}
     ${count > 0 && html`<p role="status">${counted(count, "object")} restored so far</p>`}
   <//>`;
 }
@@ -98,24 +128,32 @@ function RestoreFolder({ bucket, entry, close, done }) {
 export function Deleted({ bucket, prefix, mayRestore }) {
   const listing = useListing((cursor, signal) => readPage(bucket, prefix, cursor ?? { markers: [] }, signal), [bucket, prefix]);
   const isReplicated = useLoad(() => isConfigured(bucket, "replication", "Rule"), [bucket]).data;
-  const [folder, setFolder] = useState(/** @type {Entry | undefined} */ (undefined));
+  const selection = useSelection(listing.entries ?? [], prefix);
+  const [asked, setAsked] = useState(/** @type {Item[] | undefined} */ (undefined));
   const [busy, run] = useWork();
   const left = useUnmountSignal();
-  const start = (/** @type {Entry} */ entry) => (entry.folder ? setFolder(entry) : run(() => restore(bucket, entry, left).finally(listing.reload)));
+  const done = () => {
+    selection.clear();
+    listing.reload();
+  };
+  const start = (/** @type {Item[]} */ items) => (items.length > 1 || items[0].folder ? setAsked(items) : run(() => restore(bucket, items, left).finally(done)));
   const action = (/** @type {Entry} */ entry) =>
-    html`<button class="button" disabled=${busy} aria-label=${`Restore ${visible(entry.key.slice(prefix.length))}`} onClick=${() => start(entry)}>Restore</button>`;
+    html`<button class="button" disabled=${busy} aria-label=${`Restore ${visible(entry.key.slice(prefix.length))}`} onClick=${() => start([entry])}>Restore</button>`;
   return html`<div class="tools"><span>Deleted objects, and folders that contain them</span><${ListingStatus} listing=${listing} isFiltered /></div>
     ${isReplicated &&
     html`<p>Restoring here does not restore the bucket's replicas. To include them, <a href=${link("buckets", `${bucket}/${prefix}`, { show: "rewind" })}>restore to a point in time</a>.</p>`}
+    ${selection.items.length > 0 &&
+    html`<${SelectionBar} selection=${selection} offersFolder=${!listing.isComplete}><button class="button primary" disabled=${busy} onClick=${() => start(selection.items)}>Restore</button><//>`}
     <${EntryTable}
       label="Deleted objects"
       listing=${listing}
       prefix=${prefix}
       timeLabel="Deleted"
       href=${(/** @type {Entry} */ entry) => entry.folder && link("buckets", `${bucket}/${entry.key}`, { show: "deleted" })}
+      selection=${mayRestore ? selection : undefined}
       action=${mayRestore && action}
     >
       <${Empty} title="No deleted objects"><p>Objects that are deleted while versioning is enabled can be restored here.</p><//>
     <//>
-    ${folder && html`<${RestoreFolder} bucket=${bucket} entry=${folder} close=${() => setFolder(undefined)} done=${listing.reload} />`}`;
+    ${asked && html`<${RestoreItems} bucket=${bucket} prefix=${prefix} items=${asked} close=${() => setAsked(undefined)} done=${done} />`}`;
 }

@@ -27,6 +27,15 @@ function NewFolder({ bucket, prefix, close }) {
   <//>`;
 }
 
+/** @param {{ bucket: string, prefix: string, folders: string[] }} props */
+function UsableFolders({ bucket, prefix, folders }) {
+  const row = (/** @type {string} */ folder) =>
+    html`<tr key=${folder}>
+      <th scope="row"><a class="row" href=${link("buckets", `${bucket}/${folder}`)}><${Icon} name="folder" /><span class="name">${visible(folder.slice(prefix.length))}</span></a></th>
+    </tr>`;
+  return html`<table class="list"><thead><tr><th>Folders that you have access to</th></tr></thead><tbody>${folders.map(row)}</tbody></table>`;
+}
+
 /**
  * @param {{ bucket: string, prefix: string, query: Record<string, string>, session: import("../lib/api.js").Session }} props
  */
@@ -65,11 +74,15 @@ export function Folder({ bucket, prefix, query, session }) {
       <button class="button primary" onClick=${() => fileInput.current?.click()}>Choose files</button>
       <button class="button" onClick=${() => folderInput.current?.click()}>Choose folder</button>
     </div>`;
+  const unlisted = () => {
+    if (rights.data.folders) return html`<${UsableFolders} bucket=${bucket} prefix=${prefix} folders=${rights.data.folders} />`;
+    if (mayWrite) return html`<${Empty} title="You can upload objects but not list them" icon="upload">${invitation}<//>`;
+    return may("GetObject") && html`<${Empty} title="You can download objects but not list them" icon="folder"><p>Use an S3 client, or ask your administrator for read-only access to this bucket.</p><//>`;
+  };
   const body = () => {
     if (!rights.data) return html`<${LoadStatus} of=${rights} />`;
     if (showsDeleted) return html`<${Deleted} bucket=${bucket} prefix=${prefix} mayRestore=${may("DeleteObjectVersion")} />`;
-    const unlisted = mayWrite && html`<${Empty} title="You can upload objects but not list them" icon="upload">${invitation}<//>`;
-    return html`<${Contents} bucket=${bucket} prefix=${prefix} object=${query.object} can=${can} session=${session} unlisted=${unlisted}>
+    return html`<${Contents} bucket=${bucket} prefix=${prefix} object=${query.object} can=${can} session=${session} unlisted=${unlisted()}>
       <${Empty} title="No objects yet" icon="folder">${mayWrite ? invitation : html`<p>You do not have permission to upload to this folder.</p>`}<//>
     <//>`;
   };

@@ -2,8 +2,9 @@
 //
 // Always true: entries that have not been loaded are selected only through `selectFolder`, which the user requests separately.
 
-import { useMemo, useRef, useState } from "../vendor/htm-preact.js";
-import { counted } from "../lib/format.js";
+import { html, useMemo, useRef, useState } from "../vendor/htm-preact.js";
+import { counted, number } from "../lib/format.js";
+import { Icon } from "../lib/icons.js";
 import { listObjects } from "../lib/s3.js";
 
 /** @typedef {import("../lib/s3.js").Entry} Entry */
@@ -43,6 +44,19 @@ export function useSelection(entries, prefix) {
       setKeys(next);
     },
   };
+}
+
+/** @param {{ selection: Selection, offersFolder: boolean, children: unknown }} props the children are the actions */
+export function SelectionBar({ selection, offersFolder, children }) {
+  const { items, isFolder, isAll } = selection;
+  return html`<div class="selection" role="group" aria-label="Selection">
+    <span class="summary">
+      <button class="quiet" aria-label="Clear selection" onClick=${selection.clear}><${Icon} name="close" /></button>
+      <span class="chosen" role="status">${isFolder ? "Whole folder" : number(items.length)} selected</span>
+      ${isAll && !isFolder && offersFolder && html`<button class="plain" onClick=${selection.selectFolder}>Select the whole folder</button>`}
+    </span>
+    ${children}
+  </div>`;
 }
 
 /**

@@ -1,18 +1,20 @@
 // The bucket list. A bucket's objects are shown by `objects/`, and its settings by `settings/`.
 
 import { html, useState } from "../vendor/htm-preact.js";
-import { ask } from "../lib/api.js";
+import { Refused, ask } from "../lib/api.js";
 import { Form } from "../lib/dialogs.js";
+import { TextField } from "../lib/fields.js";
 import { bytes, exactTime, number, time } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { PublicBadge } from "../lib/public.js";
 import { go, link } from "../lib/route.js";
-import { createBucket, listBuckets } from "../lib/s3.js";
-import { Bar, Empty, Failure, Field, Head, Loading, Search, tell, useLoad } from "../lib/ui.js";
+import { listBuckets } from "../lib/s3.js";
+import { Bar, Empty, Failure, Head, Loading, Search, useLoad } from "../lib/ui.js";
 import { Changes } from "../objects/changes.js";
 import { Folder } from "../objects/folder.js";
 import { Rewind } from "../objects/rewind.js";
 import { Settings } from "../settings/page.js";
+import { CreateBucket } from "./create-bucket.js";
 
 /** @typedef {import("../app.js").PageProps} PageProps */
 
@@ -25,6 +27,17 @@ import { Settings } from "../settings/page.js";
  * @property {import("../lib/public.js").PublicAccess} [access]
  */
 
+/** @param {import("../lib/api.js").Session} session */
+async function publicBuckets(session) {
+  try {
+    return session.can.includes("s3:ListAllMyBuckets") ? (await ask("GET", "/console/v1/public-access")).buckets : {};
+  } catch (error) {
+    // The permission ends with the user's last grant, which may have been revoked since the page loaded.
+    if (error instanceof Refused && error.status === 403) return {};
+    throw error;
+  }
+}
+
 /**
  * Root sees the buckets of all owners. Sizes and object counts require permission to read usage.
  *
@@ -34,37 +47,19 @@ import { Settings } from "../settings/page.js";
 async function load(session) {
   const all = session.root ? ask("GET", "/admin/v1/buckets").then(({ buckets }) => buckets) : listBuckets();
   const usage = session.can.includes("minikv:ReadUsage") ? ask("GET", "/admin/v1/usage") : { tenants: [] };
-  const [buckets, { tenants }, exposed] = await Promise.all([all, usage, ask("GET", "/console/v1/public-access")]);
-  const access = new Map(Object.entries(exposed.buckets));
+  const [buckets, { tenants }, exposed] = await Promise.all([all, usage, publicBuckets(session)]);
+  const access = new Map(Object.entries(exposed));
   const known = new Map(tenants.flatMap((/** @type {any} */ tenant) => tenant.buckets.map((/** @type {any} */ one) => [one.name, one])));
   return buckets.map((/** @type {Bucket} */ bucket) => ({ ...bucket, usage: known.get(bucket.name), access: access.get(bucket.name) }));
 }
 
-/** @param {{ close: () => void }} props */
-function Create({ close }) {
-  const send = async (/** @type {Record<string, string>} */ { name }) => {
-    await createBucket(name.trim());
-    tell(`Created bucket "${name.trim()}".`);
-    go(link("buckets", `${name.trim()}/`));
-  };
-  return html`<${Form} title="Create bucket" action="Create" close=${close} send=${send}>
-    <${Field} label="Bucket name" hint="Use 3 to 63 lowercase letters, numbers, hyphens and periods.">
-      <input name="name" required minlength="3" maxlength="63" pattern="[a-z0-9][a-z0-9.\\-]+[a-z0-9]" autofocus autocomplete="off" spellcheck=${false} autocapitalize="none" />
-    <//>
+/** For a bucket that the list lacks. @param {{ close: () => void }} props */
+function OpenByName({ close }) {
+  /** @type {import("../lib/dialogs.js").Submit} */
+  const send = async ({ name }) => go(link("buckets", `${name.trim().replace(/\/$/, "")}/`));
+  return html`<${Form} title="Open a bucket" action="Open" close=${close} send=${send}>
+    <${TextField} label="Bucket name" name="name" hint="For example, a bucket that another tenant shares with you." required autofocus />
   <//>`;
-}
-
-/** Opens a bucket by name, for users who cannot list buckets. */
-function ByName() {
-  const open = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const name = String(new FormData(/** @type {HTMLFormElement} */ (event.target)).get("name")).trim();
-    go(link("buckets", `${name}/`));
-  };
-  return html`<form class="inline" onSubmit=${open}>
-    <input name="name" aria-label="Bucket name" placeholder="photos" required autocomplete="off" spellcheck=${false} autocapitalize="none" />
-    <button class="button primary">Open</button>
-  </form>`;
 }
 
 /** @param {{ buckets: Bucket[] }} props */
@@ -101,25 +96,27 @@ function Table({ buckets }) {
 
 /** @param {PageProps} props */
 function Buckets({ session }) {
-  const mayList = session.can.includes("s3:ListAllMyBuckets");
-  const { data, error, reload } = useLoad(async () => (mayList ? load(session) : []), []);
+  const { data, error, reload } = useLoad(() => load(session), []);
   const [creates, setCreates] = useState(false);
+  const [opens, setOpens] = useState(false);
   const [wanted, setWanted] = useState("");
   const mayCreate = session.can.includes("s3:CreateBucket");
   const create = mayCreate && html`<button class="button primary" onClick=${() => setCreates(true)}><${Icon} name="plus" />Create bucket</button>`;
   const found = data?.filter(({ name }) => name.includes(wanted.trim().toLowerCase()));
   return html`<${Head} title="Buckets">
-      ${data && data.length > 8 && html`<${Search} label="Find buckets by name" text=${wanted} change=${setWanted} />`} ${data?.length !== 0 && create}
+      ${data && data.length > 8 && html`<${Search} label="Find buckets by name" text=${wanted} change=${setWanted} />`}
+      ${!session.root && html`<button class="button" onClick=${() => setOpens(true)}>Open by name</button>`} ${data?.length !== 0 && create}
     <//>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
     ${data?.length === 0 &&
-    html`<${Empty} title=${mayList ? "No buckets yet" : "Open a bucket"} icon="buckets">
-      <p>${!mayList ? "You do not have permission to list buckets. Enter the name of the bucket to open." : mayCreate ? "Buckets are containers for objects. Create one to get started." : "You do not have access to any buckets. Contact your administrator."}</p>
-      ${mayList ? create : html`<${ByName} />`}
+    html`<${Empty} title="No buckets yet" icon="buckets">
+      <p>${mayCreate ? "Buckets are containers for objects. Create one to get started." : "You do not have access to any buckets. Contact your administrator."}</p>
+      ${create}
     <//>`}
     ${found && found.length > 0 && html`<${Table} buckets=${found} />`}
     ${found?.length === 0 && data?.length !== 0 && html`<p class="soft">No buckets match your search.</p>`}
-    ${creates && html`<${Create} close=${() => setCreates(false)} />`}`;
+    ${opens && html`<${OpenByName} close=${() => setOpens(false)} />`}
+    ${creates && html`<${CreateBucket} session=${session} reload=${reload} close=${() => setCreates(false)} />`}`;
 }
 
 /** @param {PageProps} props */

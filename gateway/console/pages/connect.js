@@ -22,6 +22,7 @@ export function Page({ route, session }) {
       <div><dt>Endpoint</dt><dd><code>${s3Address()}</code><${Copy} text=${s3Address()} /></dd></div>
       <div><dt>Access key</dt><dd><code>${key}</code><${Copy} text=${key} /></dd></div>
       <div><dt>Region</dt><dd><code>${session.region}</code></dd></div>
+      ${data?.ca && html`<div><dt>CA certificate</dt><dd><a href="/console/v1/ca.pem" download>Download CA certificate</a></dd></div>`}
     </dl>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
     ${open &&
@@ -34,6 +35,7 @@ export function Page({ route, session }) {
       <section>
         <p class="soft">${open.about.replaceAll("`", "")}. Replace <code>SECRET-KEY</code> with your secret key.</p>
         <${Code} text=${text} />
+        ${data.ca && html`<p class="soft">On another machine, replace <code>${data.ca}</code> with the path of the downloaded CA certificate.</p>`}
         <p class="soft">On the server, <code>minikv client-config ${open.name}</code> prints this configuration with the secret key filled in.</p>
       </section>
     </div>`}`;

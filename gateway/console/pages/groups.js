@@ -3,8 +3,9 @@
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
 import { Confirm, Form } from "../lib/dialogs.js";
+import { Grants } from "../lib/grants.js";
 import { Icon } from "../lib/icons.js";
-import { Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
+import { AttachedPolicies, Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
 import { go, link } from "../lib/route.js";
 import { Empty, Failure, Field, Head, Loading, Switch, Tag, tell, useLoad, useWork } from "../lib/ui.js";
 
@@ -28,8 +29,8 @@ function Create({ tenants, policies, close, reload }) {
   <//>`;
 }
 
-/** @param {{ group: Group, users: import("../lib/permissions.js").User[], policies: Policy[], reload: () => Promise<void> }} props */
-function GroupPanel({ group, users, policies, reload }) {
+/** @param {{ group: Group, users: import("../lib/permissions.js").User[], policies: Policy[], session: import("../lib/api.js").Session, reload: () => Promise<void> }} props */
+function GroupPanel({ group, users, policies, session, reload }) {
   const { name, tenant, members } = group;
   const given = givenIn(policies, tenant);
   const isLocal = !name.includes(":");
@@ -57,9 +58,10 @@ function GroupPanel({ group, users, policies, reload }) {
       <button class="quiet" aria-label="Close" onClick=${() => go(link("groups"))}><${Icon} name="close" /></button>
     </header>
     <${Switch} on=${group.enabled} disabled=${busy} label="Apply the group's policies" change=${(/** @type {boolean} */ on) => run(() => change("POST", on ? "/enable" : "/disable"))} />
+    <${Grants} holder=${{ kind: "group", name, tenant }} policies=${group.policies} mayChange session=${session} reload=${reload} />
     <section>
       <h3>Permissions</h3>
-      <p class="wrap">${group.policies.map((policy) => html`<${Tag} key=${policy} text=${policy} />`)}${group.policies.length === 0 && "No policies attached."}</p>
+      <${AttachedPolicies} names=${group.policies} />
       ${given.length > 0 && html`<button class="button" onClick=${() => setDialog("policies")}>Edit permissions</button>`}
     </section>
     <section>
@@ -127,7 +129,7 @@ export function Page({ route, session }) {
         )}
       </tbody>
     </table>`}
-    ${open && data && html`<${GroupPanel} key=${`${open.tenant}/${open.name}`} group=${open} users=${data.users} policies=${data.policies} reload=${reload} />`}
+    ${open && data && html`<${GroupPanel} key=${`${open.tenant}/${open.name}`} group=${open} users=${data.users} policies=${data.policies} session=${session} reload=${reload} />`}
     ${creates && data && html`<${Create} tenants=${data.tenants} policies=${data.policies} close=${() => setCreates(false)} reload=${reload} />`}
   </div>`;
 }

@@ -153,7 +153,7 @@ function Answers({ action, resource }) {
   const { data, error, reload } = useLoad(() => whoMay(action, resource), [action, resource]);
   if (error) return html`<${Failure} error=${error} retry=${reload} />`;
   if (!data) return html`<${Loading} />`;
-  return html`<table class="list answers">
+  return html`<table class="list answers stacked">
     <thead><tr><th>User</th><th>Access</th><th>Reason</th></tr></thead>
     <tbody>
       ${data.map(

@@ -53,7 +53,7 @@ export function Page({ session }) {
         ${usage && bytes(usage.bytes)}
         ${usage?.limit_bytes !== undefined && html`<small> of ${bytes(usage.limit_bytes)}</small><${Bar} used=${usage.bytes} limit=${usage.limit_bytes} label=${`Quota usage for ${name}`} />`}
       </td>
-      <td class="number">
+      <td class="number controls">
         ${name !== "default" && html`<button class="quiet" aria-label=${`Delete ${name}`} onClick=${() => setDialog({ deletes: name })}><${Icon} name="trash" /></button>`}
         ${usage && session.can.includes("minikv:ManageQuotas") && html`<button class="button" aria-label=${`Edit quota for ${name}`} onClick=${() => setDialog({ quota: usage })}>Quota</button>`}
         ${usage && session.can.includes("minikv:ManageQuotas") && html`<button class="button" aria-label=${`Edit rate limits for ${name}`} onClick=${() => setDialog({ limits: limits ?? { tenant: name } })}>Rate limits</button>`}
@@ -64,7 +64,7 @@ export function Page({ session }) {
     <//>
     <${LoadStatus} of=${loaded} />
     ${loaded.data &&
-    html`<table class="list wrapping">
+    html`<table class="list wrapping stacked">
       <thead><tr><th>Name</th><th class="wide">Account ID</th><th class="number">Size</th><th><span class="unseen">Actions</span></th></tr></thead>
       <tbody>${loaded.data.map(row)}</tbody>
     </table>`}

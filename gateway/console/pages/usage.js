@@ -107,7 +107,7 @@ export function Page({ route, session }) {
         <${Bar} used=${tenant.bytes} limit=${tenant.limit_bytes} label=${`Quota usage for ${tenant.name}`} />
         ${sorted.length === 0
           ? html`<p class="soft">This tenant has no buckets.</p>`
-          : html`<table class="list">
+          : html`<table class="list stacked">
               <thead><tr><th>Bucket</th><th class="share"><span class="unseen">Relative usage</span></th><th class="number">Size</th><th class="number wide">Objects</th><th><span class="unseen">Actions</span></th></tr></thead>
               <tbody>
                 ${sorted.map(

@@ -4,11 +4,12 @@ import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
 import { Confirm, Form } from "../lib/dialogs.js";
 import { exactTime } from "../lib/format.js";
+import { GrantFields, Grants, setGrant } from "../lib/grants.js";
 import { Icon } from "../lib/icons.js";
 import { Keys, NewKey, Secret } from "../lib/keys.js";
-import { Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
+import { AttachedPolicies, Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
 import { go, link } from "../lib/route.js";
-import { Empty, Failure, Field, Head, Loading, Switch, Tag, tell, useLoad, useWork } from "../lib/ui.js";
+import { Empty, Failure, Field, Head, Loading, Switch, Tag, tell, tellError, useLoad, useWork } from "../lib/ui.js";
 
 /** @typedef {import("../lib/permissions.js").User} User */
 /** @typedef {import("../lib/permissions.js").Policy} Policy */
@@ -38,19 +39,22 @@ function Sessions({ user }) {
 }
 
 /**
- * @param {{ tenants: string[], policies: Policy[], close: () => void, done: (made: Made | undefined) => void }} props
+ * @param {{ tenants: string[], policies: Policy[], session: import("../lib/api.js").Session, close: () => void, done: (made: Made | undefined) => void }} props
  */
-function Create({ tenants, policies, close, done }) {
+function Create({ tenants, policies, session, close, done }) {
   const [of, setOf] = useState(tenants[0]);
   const given = givenIn(policies, of);
   const send = async (/** @type {Record<string, string>} */ fields) => {
     const { name, tenant } = fields;
     await ask("POST", "/admin/v1/users", { name, tenant, policies: policiesOf(fields) });
+    const bucket = fields.bucket?.trim();
+    if (bucket) await setGrant({ kind: "user", name, tenant: of }, bucket, fields.level).catch((error) => tellError(`Created user "${name}", but could not grant the bucket: ${error.message}`));
     done(fields.key ? await ask("POST", "/admin/v1/access-keys", { user: name, tenant }) : undefined);
   };
   return html`<${Form} title="Create user" action="Create" close=${close} send=${send}>
     <${Field} label="User name"><input name="name" required pattern="[A-Za-z0-9_.@+\\-]+" maxlength="128" autofocus autocomplete="off" spellcheck=${false} autocapitalize="none" /><//>
     ${tenants.length > 1 && html`<${Field} label="Tenant"><select name="tenant" onChange=${(/** @type {any} */ event) => setOf(event.target.value)}>${tenants.map((tenant) => html`<option key=${tenant} value=${tenant}>${tenant}</option>`)}</select><//>`}
+    ${session.can.includes("minikv:ManagePolicies") && html`<${GrantFields} session=${session} tenant=${of} />`}
     ${given.length > 0 && html`<${Policies} all=${given} chosen=${[]} />`}
     <label class="choice"><input type="checkbox" name="key" defaultChecked /><span>Also create an access key</span></label>
   <//>`;
@@ -95,9 +99,10 @@ function UserPanel({ user, policies, session, close, reload, show }) {
       <button class="quiet" aria-label="Close" onClick=${close}><${Icon} name="close" /></button>
     </header>
     ${mayChange ? html`<${Switch} on=${user.enabled} disabled=${busy} label="Allow sign-in and API requests" change=${turn} />` : html`<p class="soft">You cannot modify ${name} because this user has permissions that you do not have.</p>`}
+    <${Grants} holder=${{ kind: "user", name, tenant }} policies=${user.policies} mayChange=${mayChange} session=${session} reload=${reload} />
     <section>
       <h3>Permissions</h3>
-      <p class="wrap">${user.policies.map((policy) => html`<${Tag} key=${policy} text=${policy} />`)}${user.policies.length === 0 && "No policies are attached directly."}</p>
+      <${AttachedPolicies} names=${user.policies} />
       ${mayChange && given.length > 0 && html`<button class="button" onClick=${() => setDialog("policies")}>Edit permissions</button>`}
     </section>
     ${user.groups.length > 0 &&
@@ -180,7 +185,7 @@ export function Page({ route, session }) {
       reload=${reload}
       show=${setMade}
     />`}
-    ${creates && data && html`<${Create} tenants=${data.tenants} policies=${data.policies} close=${() => setCreates(false)} done=${created} />`}
+    ${creates && data && html`<${Create} tenants=${data.tenants} policies=${data.policies} session=${session} close=${() => setCreates(false)} done=${created} />`}
     ${made && html`<${Secret} made=${made} close=${() => setMade(undefined)} />`}
   </div>`;
 }

@@ -45,15 +45,24 @@ export async function readConfiguration(bucket, { resource, fields }) {
 /**
  * @param {string} bucket
  * @param {Kind} kind
+ * @param {object | null} value `null` deletes the document
+ */
+export async function writeConfiguration(bucket, kind, value) {
+  const query = { [kind.resource]: "" };
+  const body = value && toXml(kind.root, { fields: kind.fields }, value);
+  await s3(body ? { method: "PUT", bucket, query, body, headers: await checksum(body) } : { method: "DELETE", bucket, query });
+}
+
+/**
+ * @param {string} bucket
+ * @param {Kind} kind
  */
 export function useConfiguration(bucket, kind) {
   const loaded = useLoad(() => readConfiguration(bucket, kind), [bucket]);
   /** @param {object | null} value `null` deletes the document */
   const save = async (value) => {
-    const query = { [kind.resource]: "" };
-    const body = value && toXml(kind.root, { fields: kind.fields }, value);
     checkUnchanged(await readConfiguration(bucket, kind), loaded.data);
-    await s3(body ? { method: "PUT", bucket, query, body, headers: await checksum(body) } : { method: "DELETE", bucket, query });
+    await writeConfiguration(bucket, kind, value);
     await loaded.reload();
   };
   return { ...loaded, save };

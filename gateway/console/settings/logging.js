@@ -21,10 +21,10 @@ const LOGGING = {
   },
 };
 
-/** @param {{ bucket: string, stored: any, mayList: boolean }} props */
-function Fields({ bucket, stored, mayList }) {
+/** @param {{ bucket: string, stored: any }} props */
+function Fields({ bucket, stored }) {
   const [isEnabled, setEnabled] = useState(Boolean(stored));
-  const buckets = useLoad(async () => (mayList ? (await listBuckets()).map(({ name }) => name) : []), []);
+  const buckets = useLoad(async () => (await listBuckets()).map(({ name }) => name), []);
   return html`<div class="field"><${Switch} label="Enable access logging" on=${isEnabled} change=${setEnabled} /></div>
     <${Optional} shown=${isEnabled}>
       <${TextField} label="Destination bucket" name="destination" value=${stored?.TargetBucket} suggestions=${buckets.data} hint=${buckets.error?.message ?? "It must belong to the same tenant."} required />
@@ -33,7 +33,7 @@ function Fields({ bucket, stored, mayList }) {
 }
 
 /** @param {import("./card.js").CardProps} props */
-export function LoggingCard({ bucket, may, session }) {
+export function LoggingCard({ bucket, may }) {
   const loaded = useConfiguration(bucket, LOGGING);
   const stored = loaded.data?.LoggingEnabled;
   /** @type {import("../lib/dialogs.js").Submit} */
@@ -44,6 +44,6 @@ export function LoggingCard({ bucket, may, session }) {
     ["Key format", stored?.TargetObjectKeyFormat?.PartitionedPrefix && "Partitioned by date"],
   ];
   return html`<${SettingCard} title="Server access logging" about="Record every request to this bucket, including reads. Logs are written about once a minute." mayWrite=${may("PutBucketLogging")} ...${{ loaded, items, send }}>
-    <${Fields} bucket=${bucket} stored=${stored} mayList=${session.can.includes("s3:ListAllMyBuckets")} />
+    <${Fields} bucket=${bucket} stored=${stored} />
   <//>`;
 }

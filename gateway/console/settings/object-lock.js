@@ -23,8 +23,13 @@ export function ComplianceWarning({ mode }) {
   <//>`;
 }
 
-/** @param {{ isEnabled: boolean, retention: { Mode?: string, Days?: number, Years?: number } }} props */
-function Fields({ isEnabled, retention: { Mode = "", Days, Years } }) {
+/** @param {Record<string, string>} fields of `RetentionFields` */
+export function lockConfiguration({ mode, period, unit }) {
+  return { ObjectLockEnabled: "Enabled", Rule: mode ? { DefaultRetention: { Mode: mode, [unit]: Number(period) } } : undefined };
+}
+
+/** @param {{ retention: { Mode?: string, Days?: number, Years?: number } }} props */
+export function RetentionFields({ retention: { Mode = "", Days, Years } }) {
   const [mode, setMode] = useState(Mode);
   return html`<${SelectField} label="Default retention" name="mode" options=${RETENTION_MODES} value=${Mode} change=${setMode} hint="Applies to new versions. Users with permission can bypass governance mode." />
     <${Optional} shown=${mode !== ""}>
@@ -33,8 +38,7 @@ function Fields({ isEnabled, retention: { Mode = "", Days, Years } }) {
         <${SelectField} label="Unit" name="unit" options=${plainOptions(["Days", "Years"])} value=${Years ? "Years" : "Days"} />
       </div>
     <//>
-    <${ComplianceWarning} mode=${mode} />
-    <${Optional} shown=${!isEnabled}><${Checkbox} name="enable" required label="Enable Object Lock permanently" hint="Versioning must be enabled first, and can then no longer be suspended." /><//>`;
+    <${ComplianceWarning} mode=${mode} />`;
 }
 
 /** @param {import("./card.js").CardProps} props */
@@ -43,12 +47,13 @@ export function ObjectLockCard({ bucket, may }) {
   const isEnabled = Boolean(loaded.data);
   const retention = loaded.data?.Rule?.DefaultRetention ?? {};
   /** @type {import("../lib/dialogs.js").Submit} */
-  const send = ({ mode, period, unit }) => loaded.save({ ObjectLockEnabled: "Enabled", Rule: mode ? { DefaultRetention: { Mode: mode, [unit]: Number(period) } } : undefined });
+  const send = (fields) => loaded.save(lockConfiguration(fields));
   const items = [
     ["Status", isEnabled ? "Enabled" : "Disabled"],
     ["Default retention", retention.Mode && `${RETENTION_MODES[retention.Mode]}, ${retention.Years ? counted(retention.Years, "year") : counted(retention.Days, "day")}`],
   ];
   return html`<${SettingCard} title="Object Lock" about="Protect versions from deletion with retention periods and legal holds." mayWrite=${may("PutBucketObjectLockConfiguration")} ...${{ loaded, items, send }}>
-    <${Fields} isEnabled=${isEnabled} retention=${retention} />
+    <${RetentionFields} retention=${retention} />
+    <${Optional} shown=${!isEnabled}><${Checkbox} name="enable" required label="Enable Object Lock permanently" hint="Versioning must be enabled first, and can then no longer be suspended." /><//>
   <//>`;
 }

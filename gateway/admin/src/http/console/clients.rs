@@ -21,6 +21,8 @@ const SECRET: &str = "SECRET-KEY";
 #[derive(Serialize)]
 struct Clients {
     clients: Vec<ClientSnippet>,
+    /// The path of the CA in the snippets.
+    ca: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -59,6 +61,7 @@ pub async fn clients(State(state): State<Arc<HttpState>>, parts: Parts) -> Respo
     });
     Json(Clients {
         clients: shown.collect(),
+        ca: access.ca.map(str::to_owned),
     })
     .into_response()
 }

@@ -8,6 +8,8 @@
 //!   POST /console/v1/sign                     signs a request that the page sends to the S3 port
 //!   POST /console/v1/links/BUCKET/KEY         a link to share                                 (`sign`)
 //!   POST /console/v1/archives/BUCKET          a ZIP download                                  (`archive`)
+//!   GET /console/v1/ca.pem                    the CA of `--tls auto`                          public (`authority`)
+//!   GET /console/v1/buckets                   the buckets that the session may use            (`buckets`)
 //!   GET /console/v1/rights                    what the session may do with a bucket           (`rights`)
 //!   GET /console/v1/public-access[/BUCKET]    which buckets are public                        (`public_access`)
 //!   POST /console/v1/public-access/BUCKET     what is public, now or with a draft policy
@@ -21,6 +23,8 @@
 //! * a session can never do more than its access key.
 
 mod archive;
+mod authority;
+mod buckets;
 mod clients;
 mod files;
 mod public_access;
@@ -69,6 +73,8 @@ pub fn routes(state: &Arc<HttpState>) -> Router<Arc<HttpState>> {
         .route("/", get(files::page))
         .route("/console/{*file}", get(files::file))
         .route("/console/v1/sign", post(sign::sign))
+        .route("/console/v1/ca.pem", authority::download(state))
+        .route("/console/v1/buckets", get(buckets::usable))
         .route("/console/v1/rights", get(rights::rights))
         .route("/console/v1/public-access", get(public_access::of_all))
         .route(

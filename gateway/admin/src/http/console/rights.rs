@@ -6,8 +6,9 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
+use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_service::ops;
+use minikv_service::ops::{self, OpContext, OpError};
 use minikv_service::tenancy::bucket::BucketRef;
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,9 @@ pub struct RightsQuery {
 #[derive(Serialize)]
 struct Rights {
     can: Vec<&'static str>,
+    /// The usable folders below one that the session may not list.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    folders: Vec<String>,
 }
 
 pub async fn rights(
@@ -38,20 +42,24 @@ pub async fn rights(
         Ok(caller) => caller,
         Err(refusal) => return session::refused(refusal),
     };
-    // A placeholder key that represents the objects under the prefix.
-    let object = format!("{}object", place.prefix);
-    match ops::allowed_actions(
-        &state.operations,
-        &caller,
-        &BucketRef::named(place.bucket),
-        &object,
-    )
-    .await
-    {
-        Ok(actions) => Json(Rights {
-            can: actions.into_iter().map(Action::name).collect(),
-        })
-        .into_response(),
+    match find(&state.operations, &caller, place).await {
+        Ok(rights) => Json(rights).into_response(),
         Err(error) => quotas::refused(&error),
     }
+}
+
+async fn find(ctx: &OpContext, caller: &Caller, place: RightsQuery) -> Result<Rights, OpError> {
+    // A placeholder key that represents the objects under the prefix.
+    let object = format!("{}object", place.prefix);
+    let bucket = BucketRef::named(place.bucket);
+    let actions = ops::allowed_actions(ctx, caller, &bucket, &object).await?;
+    let folders = if actions.contains(&Action::ListBucket) {
+        Vec::new()
+    } else {
+        ops::usable_folders(ctx, caller, &bucket.name, &place.prefix).await?
+    };
+    Ok(Rights {
+        can: actions.into_iter().map(Action::name).collect(),
+        folders,
+    })
 }

@@ -19,6 +19,7 @@ pub mod builtin;
 mod conditions;
 mod dialect;
 mod error;
+mod examples;
 mod exposure;
 mod extent;
 mod json;

@@ -289,6 +289,16 @@ impl Pattern {
             .collect()
     }
 
+    /// A text that it matches in this request, with `*` for each wildcard. `None` if a variable has
+    /// no value.
+    pub fn example_for(&self, request: &Request<'_>) -> Option<String> {
+        let byte = |token| match token {
+            Token::Byte(byte) => byte,
+            Token::One | Token::Many => b'*',
+        };
+        String::from_utf8(self.with_values(request)?.into_iter().map(byte).collect()).ok()
+    }
+
     /// Whether it matches a text if every variable stands for `x`.
     pub fn matches_example(&self, text: &[u8]) -> bool {
         run(&self.tokens_with(&[Token::Byte(b'x')]), text)

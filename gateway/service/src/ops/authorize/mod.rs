@@ -41,7 +41,7 @@ use minikv_model::object::tags::Tags;
 use parking_lot::Mutex;
 pub(super) use rules::{Actions, damaged_settings};
 use rules::{BucketRulesCache, judge};
-pub(super) use service::{BucketVisibility, open_listing, open_service};
+pub(super) use service::{BucketVisibility, open_browsing, open_listing, open_service};
 pub(super) use upload::{
     UploadAccess, initiator_entry, open_completion, open_own_upload, open_upload,
 };

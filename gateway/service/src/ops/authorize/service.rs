@@ -59,6 +59,16 @@ pub(in crate::ops) async fn open_listing<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
 ) -> Result<(Service<'a>, BucketVisibility), OpError> {
+    let (service, shown) = open_browsing(ctx, caller).await?;
+    Ok((service, shown.ok_or(OpError::Denied)?))
+}
+
+/// Opens the store for a list whose buckets are authorized one by one. Also returns what
+/// ListBuckets shows, unless it is denied.
+pub(in crate::ops) async fn open_browsing<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+) -> Result<(Service<'a>, Option<BucketVisibility>), OpError> {
     let who = ctx.identities().confirm_now(caller.principal()).await?;
     let caller = caller.as_now(who);
     let (action, target) = (
@@ -75,6 +85,7 @@ pub(in crate::ops) async fn open_listing<'a>(
             .map(|attached| &*attached.policy)
             .filter(|policy| !policy.dialect().is_aws())
     };
+    let vault = &ctx.inner.vault;
     let shown = match permit(&caller, action, &target, ObjectContext::default()) {
         Ok(()) if of_minio().any(|policy| policy.always_allows(action)) => BucketVisibility::All,
         Ok(()) => BucketVisibility::Listable,
@@ -86,10 +97,9 @@ pub(in crate::ops) async fn open_listing<'a>(
         {
             BucketVisibility::ListableByKey
         }
-        Err(denied) => return Err(denied.into()),
+        Err(_) => return Ok((Service { vault, caller }, None)),
     };
-    let vault = &ctx.inner.vault;
-    Ok((Service { vault, caller }, shown))
+    Ok((Service { vault, caller }, Some(shown)))
 }
 
 /// The caller without its key's policy. `None` unless that policy has MinIO's dialect.
@@ -102,6 +112,11 @@ fn without_minio_key_policy(caller: &Caller) -> Option<Cow<'_, Caller>> {
 impl<'a> Service<'a> {
     pub fn store(&self) -> &'a GatewayStore {
         &self.vault.store
+    }
+
+    /// The caller, with its current permissions.
+    pub fn caller(&self) -> &Caller {
+        &self.caller
     }
 
     /// The directory's name for the bucket that the caller knows as `name`, which need not exist

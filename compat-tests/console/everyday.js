@@ -1,0 +1,228 @@
+// Everyday tasks: granting and finding buckets, creating one with its settings, restoring several objects, and trusting the CA.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { api, finish, open, picture, server, signIn } from "./browser.js";
+import { scratch, startServer } from "./server.js";
+import { button, checkScreen, dialog, eventually, fill, keepsFocus, lists, page, press, region, sees, select, submit, test, visit } from "./user.js";
+
+const { admin, s3, content } = api;
+const allow = (Action, paths, more) => ({ Effect: "Allow", Action, Resource: paths.map((path) => `arn:aws:s3:::${path}`), ...more });
+const policy = (...Statement) => ({ Version: "2012-10-17", Statement });
+const guest = await open();
+const offers = (...names) => eventually(async () => assert.deepEqual(await guest.locator("main .name").allTextContents(), names));
+for (const bucket of ["family", "private", "team-a", "team-b"]) await s3("PUT", bucket);
+await s3("PUT", "family/home/ben/a.txt", "a");
+
+async function signInAs(user, tenant = "default") {
+  await guest.context().clearCookies();
+  await guest.goto("about:blank");
+  await signIn(guest, await admin("POST", "/admin/v1/access-keys", { user, tenant }));
+}
+
+async function signInWith(name, statements, tenant = "default") {
+  await admin("PUT", `/admin/v1/policies/${name}`, policy(...statements));
+  await admin("POST", "/admin/v1/users", { name, tenant, policies: [name] });
+  await signInAs(name, tenant);
+}
+
+await test("a user sees the buckets that its policies allow, and no others", async () => {
+  for (const [name, statements, buckets] of [
+    ["full", [allow("s3:*", ["family", "family/*"])], ["family"]],
+    ["reader", [allow(["s3:ListBucket", "s3:GetObject"], ["family", "family/*"]), allow(["s3:ListAllMyBuckets", "s3:GetBucketLocation"], ["*"])], ["family"]],
+    ["jpegs", [allow("s3:GetObject", ["fam*/*.jpg"])], ["family"]],
+    ["except", [allow("s3:*", ["family"]), allow("s3:ListBucket", ["family"], { Effect: "Deny", Condition: { StringNotLike: { "s3:prefix": "home/*" } } })], ["family"]],
+    ["teams", [allow("s3:*", ["team-*"])], ["team-a", "team-b"]],
+    ["denied", [allow("s3:*", ["team-*"]), allow("s3:*", ["team-b"], { Effect: "Deny" })], ["team-a"]],
+  ]) {
+    await signInWith(name, statements);
+    await offers(...buckets);
+  }
+});
+
+await test("a user with one folder is led to it", async () => {
+  await signInWith("ben", [allow("s3:ListBucket", ["family"], { Condition: { StringLike: { "s3:prefix": "home/${aws:username}/*" } } })]);
+  for (const name of ["family", "home/ben/"]) {
+    await offers(name);
+    await picture(guest, "usable-folders");
+    await guest.getByRole("link", { name }).click();
+  }
+  await offers("a.txt");
+});
+
+await test("a bucket policy shows the bucket to its users, also in another tenant", async () => {
+  await admin("POST", "/admin/v1/tenants", { name: "acme" });
+  await admin("POST", "/admin/v1/users", { name: "cleo" });
+  const AWS = (await admin("GET", "/admin/v1/tenants")).tenants.map(({ account }) => `arn:aws:iam::${account}:user/cleo`);
+  await s3("PUT", "team-b?policy", JSON.stringify(policy(allow("s3:ListBucket", ["team-b"], { Principal: { AWS } }))));
+  await signInAs("cleo");
+  await offers("team-b");
+  await signInWith("cleo", [allow("s3:ListBucket", ["team-b", "private"])], "acme");
+  await offers("team-b");
+  await button("Open by name", guest).click();
+  await guest.getByLabel("Bucket name").fill("team-b");
+  await button("Open", guest).click();
+  await sees("No objects yet", guest);
+});
+
+await test("a bucket is granted to a new user, made writable and revoked", async () => {
+  await visit("users");
+  await press("Create user");
+  await fill({ "User name": "anna", Tenant: ["default"], Bucket: "family", "Also create": false });
+  await dialog.locator("option[value=family]").waitFor({ state: "attached" });
+  await checkScreen("create-user");
+  await submit("Create");
+  await signInAs("anna");
+  await offers("family");
+  await guest.getByRole("link", { name: "family" }).click();
+  await offers("home/");
+  assert.equal(await button("Upload", guest).count(), 0);
+
+  await visit("users?user=anna&tenant=default");
+  await press("Grant a bucket");
+  await fill({ Bucket: "missing" });
+  await press("Grant");
+  await dialog.getByRole("alert").waitFor();
+  await submit("Grant", { Bucket: "family", "Access level": ["read-write"] });
+  await press("Edit permissions");
+  await submit("Save");
+  assert.deepEqual(await region("Bucket access").locator("small").allTextContents(), ["Read and write"]);
+  await checkScreen("grants");
+  await guest.reload();
+  await guest.locator("input[type=file]").first().setInputFiles({ name: "new.txt", mimeType: "text/plain", buffer: Buffer.from("new") });
+  await sees("1 file uploaded", guest);
+
+  await press("Revoke family");
+  await page.locator("section:focus").waitFor();
+  await guest.getByRole("link", { name: "Buckets" }).first().click();
+  await sees("You do not have access to any buckets", guest);
+});
+
+await test("a group's bucket reaches its members, and revoking names the access that remains", async () => {
+  server.cli("group", "create", "staff");
+  server.cli("group", "add", "staff", "anna");
+  await visit("groups?group=staff&tenant=default");
+  await press("Grant a bucket");
+  await submit("Grant", { Bucket: "team-a" });
+  await guest.reload();
+  await offers("team-a");
+  await admin("PUT", "/admin/v1/buckets/team-a/access?user=anna&level=read-write");
+  await visit("users?user=anna&tenant=default");
+  await press("Revoke team-a");
+  await sees("Other policies still give access");
+});
+
+await test("the last use of a key is the same day in every time zone", async () => {
+  const [{ last_used }] = (await admin("GET", "/admin/v1/access-keys?user=ben")).access_keys;
+  const day = new Date(last_used).toLocaleDateString("en", { dateStyle: "medium", timeZone: "UTC" });
+  for (const timezoneId of ["UTC", "America/Los_Angeles", "Pacific/Kiritimati"]) {
+    const other = await open({ timezoneId, storageState: await page.context().storageState() });
+    await other.goto(`${server.address}/#/users?user=ben&tenant=default`);
+    assert.equal(await other.getByText("Last used").innerText(), `Last used ${day} (UTC)`);
+    await other.context().close();
+  }
+});
+
+await test("a bucket is created with versioning and a quota, and an existing one is left alone", async () => {
+  await visit("buckets");
+  await press("Create bucket");
+  for (const [name, Quota, error] of [["work", "much", "Invalid size"], ["family", "1 GiB", "already exists"]]) {
+    await fill({ "Bucket name": name, Versioning: true, Quota });
+    await press("Create");
+    await sees(error, dialog);
+  }
+  await submit("Create", { "Bucket name": "work" });
+  assert.doesNotMatch(await content("family?versioning"), /Enabled/);
+  assert.match(await content("work?versioning"), /Enabled/);
+  assert.equal((await admin("GET", "/admin/v1/quotas/buckets/work")).limit_bytes, 2 ** 30);
+});
+
+await test("a bucket is created with Object Lock, and a rejected retention can be corrected", async () => {
+  await visit("buckets");
+  await press("Create bucket");
+  await fill({ "Bucket name": "vault", "Object Lock": true, "Default retention": ["GOVERNANCE"], "Retention period": "99999999" });
+  await checkScreen("create-bucket");
+  await press("Create");
+  await sees("could not set its default retention");
+  await submit("Save", { "Retention period": "30" });
+  assert.match(await content("vault?object-lock"), /<Days>30</);
+});
+
+await test("selected objects and folders are restored together, even if one is denied", async () => {
+  for (const method of ["PUT", "DELETE"]) for (const key of ["a", "ab", "b", "c", "d/1", "d/2"]) await s3(method, `work/${key}`);
+  await visit("buckets/work/?show=deleted");
+  await select("a", "b", "d/");
+  await checkScreen("restore-several");
+  await press("Restore");
+  await submit("Restore");
+  await sees("Restored 4 objects");
+  await lists("ab", "c");
+  await s3("PUT", "work?policy", JSON.stringify(policy(allow("s3:DeleteObjectVersion", ["work/ab"], { Effect: "Deny", Principal: "*" }))));
+  await select("all listed objects");
+  await press("Restore");
+  await press("Restore", dialog);
+  await sees('Restored 1 of 2 objects. Failed to restore "ab"');
+  await submit("Cancel");
+  await lists("ab");
+});
+
+await test("after a delete, the focus is on the next row, or at least on the page", async () => {
+  await visit("buckets/work/");
+  await select("b");
+  await button("Delete").waitFor();
+  await page.keyboard.press("Enter");
+  await press("Delete");
+  await submit("Delete");
+  await page.locator(".line:focus").getByLabel("Select c").waitFor();
+  await admin("POST", "/admin/v1/tenants", { name: "empty" });
+  for (const [route, name, confirm] of [
+    ["buckets/work/?object=c", "Delete", "Delete"],
+    ["groups?group=staff&tenant=default", "Remove anna"],
+    ["groups?group=staff&tenant=default", "Delete group", "Delete"],
+    ["users?user=ben&tenant=default", /^Delete access key/, "Delete"],
+    ["users?user=ben&tenant=default", "Delete user", "Delete"],
+    ["tenants", "Delete empty", "Delete"],
+  ]) {
+    await visit(route);
+    if (route.includes("object=")) await press("Actions");
+    await press(button(name));
+    if (confirm) await submit(confirm);
+    await button(name).waitFor({ state: "detached" });
+    await keepsFocus();
+  }
+});
+
+await test("the focus returns to a switch after saving, and to a row when its panel closes", async () => {
+  await visit("users");
+  await press(page.getByRole("link", { name: "anna" }));
+  await press(page.getByRole("switch", { name: "Allow sign-in" }));
+  await sees("Disabled");
+  await page.locator("[role=switch]:enabled:focus").waitFor();
+  await press("Close", page.locator(".panel"));
+  await page.locator("a:focus", { hasText: "anna" }).waitFor();
+});
+
+// The files on disk are served over HTTP only.
+if (process.env.CONSOLE_DIR) console.log("skipped  the CA download");
+else {
+  await test("the CA of --tls auto is downloaded from the Connect page", async () => {
+    const secure = await startServer("secure", ["--tls", "auto"]);
+    const other = await open({ ignoreHTTPSErrors: true });
+    await signIn(other, JSON.parse(secure.cli("credentials", "show", "--json")), secure.address);
+    await other.getByRole("link", { name: "Connect" }).click();
+    const [download] = await Promise.all([other.waitForEvent("download"), other.getByRole("link", { name: "Download CA" }).click()]);
+    await picture(other, "connect-ca");
+    assert.equal(readFileSync(await download.path(), "utf8"), readFileSync(`${scratch}/secure/tls/ca.pem`, "utf8"));
+  });
+}
+
+await test("a list of several pages is complete, and its tokens name no hidden bucket", async () => {
+  const names = Array.from({ length: 1002 }, (_, index) => `many-${1000 + index}`);
+  for (let at = 0; at < names.length; at += 20) await Promise.all(names.slice(at, at + 20).map((name) => s3("PUT", name)));
+  const response = guest.waitForResponse("**/console/v1/buckets");
+  await signInWith("many", [allow("s3:ListBucket", ["many-1*", "many-2001"])]);
+  await offers(...names.filter((name) => name !== "many-2000"));
+  assert.equal(Buffer.from((await response).headers()["x-minikv-next-page"].slice(1), "base64url").toString(), "many-1999\0");
+});
+
+await finish();
