@@ -29,6 +29,7 @@ use tonic::body::Body;
 
 use crate::connection::{Connection, Outgoing, Role, receive};
 use crate::join::NotAdmitted;
+use crate::read_ahead::ReadAhead;
 use crate::trust::key_of;
 use crate::wire::{self, Frame, Hello, LaneKind, frame::What};
 use crate::{JoinAdmission, MAX_MESSAGE, Shared, grpc, join, socket, tls};
@@ -90,10 +91,13 @@ pub(crate) async fn accept(
     }
 }
 
-async fn handshake(shared: &Shared, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
+async fn handshake(shared: &Shared, stream: TcpStream) -> Option<TlsStream<ReadAhead<TcpStream>>> {
     let acceptor = shared.tls.read().acceptor.clone();
     let configured = socket::configure(&stream);
-    let handshake = clock::timeout(HELLO_TIMEOUT, acceptor.accept(stream)).await;
+    let accepted = acceptor.accept_with(ReadAhead::new(stream), |session| {
+        session.set_buffer_limit(Some(tls::SEND_BUFFER))
+    });
+    let handshake = clock::timeout(HELLO_TIMEOUT, accepted).await;
     let error = match (configured, handshake) {
         (Ok(()), Ok(Ok(stream))) => return Some(stream),
         (Err(error), _) | (_, Ok(Err(error))) => error.to_string(),
@@ -114,7 +118,7 @@ struct InboundConnection {
 }
 
 impl InboundConnection {
-    async fn serve(self: Arc<Self>, stream: TlsStream<TcpStream>) {
+    async fn serve(self: Arc<Self>, stream: TlsStream<ReadAhead<TcpStream>>) {
         let caller = self.clone();
         let service = service_fn(move |request| caller.clone().answer(request));
         let served = http2::Builder::new(grpc::Tasks(self.socket.clone()))

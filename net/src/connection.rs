@@ -17,15 +17,15 @@ use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use futures::task::AtomicWaker;
 use http::HeaderMap;
-use minikv_base::env::clock;
 use minikv_base::env::net::TrafficClass;
+use minikv_base::env::{clock, task};
 use minikv_base::ids::NodeId;
 use parking_lot::Mutex;
 use prost::Message;
@@ -35,7 +35,7 @@ use tonic::Status;
 use crate::Shared;
 use crate::grpc::{self, MessageStream};
 use crate::peer::Peer;
-use crate::queue::{Queue, QueuedMessage};
+use crate::queue::Queue;
 use crate::wire::{Frame, Hello, Passed, Ping, Pong, frame::What};
 
 /// Interval between liveness checks.
@@ -141,6 +141,8 @@ pub(crate) struct Outgoing {
     long: Option<Bytes>,
     /// The trailers that end a response. `None` for a request.
     trailers: Option<HeaderMap>,
+    /// Set while nothing is queued. It delays the next write, so that a burst of messages shares it.
+    pause: Option<BoxFuture<'static, ()>>,
 }
 
 impl Outgoing {
@@ -151,6 +153,7 @@ impl Outgoing {
             gathered: BytesMut::new(),
             long: None,
             trailers: None,
+            pause: None,
         }
     }
 
@@ -169,18 +172,19 @@ impl Outgoing {
             let _ = frame.encode(&mut self.gathered);
         }
         while self.gathered.len() < GATHER {
-            let Some(QueuedMessage { message, between }) = self.queue.pop(&self.connection) else {
+            let Some(message) = self.queue.pop(&self.connection) else {
                 break;
             };
-            match between {
+            match message.between {
                 None => put_frame_header(message.len(), &mut self.gathered),
                 Some((from, to)) => put_passed_header(from, to, message.len(), &mut self.gathered),
             }
-            if message.len() >= LONG {
-                self.long = Some(message);
+            self.gathered.put_slice(&message.head);
+            if message.tail.len() >= LONG {
+                self.long = Some(message.tail);
                 break;
             }
-            self.gathered.put_slice(&message);
+            self.gathered.put_slice(&message.tail);
         }
     }
 }
@@ -229,6 +233,10 @@ impl http_body::Body for Outgoing {
         if let Some(long) = this.long.take() {
             return data(long);
         }
+        if let Some(pause) = &mut this.pause {
+            ready!(pause.as_mut().poll(context));
+            this.pause = None;
+        }
         this.connection.writer.register(context.waker());
         let is_ended = this.connection.is_ended.load(Ordering::Acquire);
         this.gather();
@@ -238,6 +246,7 @@ impl http_body::Body for Outgoing {
         match (is_ended, this.trailers.take()) {
             (false, trailers) => {
                 this.trailers = trailers;
+                this.pause = Some(Box::pin(task::after_ready_tasks()));
                 Poll::Pending
             }
             (true, Some(trailers)) => Poll::Ready(Some(Ok(http_body::Frame::trailers(trailers)))),

@@ -26,6 +26,7 @@ use tonic::body::Body;
 
 use crate::connection::{Connection, Outgoing, Role, receive};
 use crate::peer::Peer;
+use crate::read_ahead::ReadAhead;
 use crate::trust::{UntrustedPeer, key_of};
 use crate::wire::{Frame, Hello, LaneKind, frame::What};
 use crate::{MAX_MESSAGE, Shared, grpc, socket, tls};
@@ -231,7 +232,10 @@ pub(crate) fn connect_tls<'a>(
         let stream = connect_tcp(address).await.map_err(DialError::Unreachable)?;
         socket::configure(&stream).map_err(DialError::Unreachable)?;
         let name = tls::server_name().map_err(DialError::Unreachable)?;
-        let stream = tls.connect(name, stream).await.map_err(DialError::NotTls)?;
+        let connected = tls.connect_with(name, ReadAhead::new(stream), |session| {
+            session.set_buffer_limit(Some(tls::SEND_BUFFER))
+        });
+        let stream = connected.await.map_err(DialError::NotTls)?;
         let chain = tls::shown(stream.get_ref().1.peer_certificates());
         let socket = CancellationToken::new();
         let tasks = grpc::Tasks(socket.clone());

@@ -33,6 +33,7 @@ mod inbox;
 mod join;
 mod peer;
 mod queue;
+mod read_ahead;
 mod relay;
 mod release_0_3;
 mod socket;
@@ -264,17 +265,29 @@ fn tls_of(
 
 impl Net for ClusterNetwork {
     fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent> {
-        if message.len() > MAX_MESSAGE {
+        self.send_parts(to, lane, Bytes::new(), message)
+    }
+
+    fn send_parts(
+        &self,
+        to: u64,
+        lane: TrafficClass,
+        head: Bytes,
+        tail: Bytes,
+    ) -> Result<(), NotSent> {
+        let mut letter = QueuedMessage {
+            head,
+            tail,
+            between: None,
+        };
+        if letter.len() > MAX_MESSAGE {
             return Err(NotSent::TooLong);
         }
         let peer = self.shared.peers.read().get(&to).cloned();
         let peer = peer.ok_or(NotSent::NotConnected)?;
         if let Some(between) = self.shared.node_between(&peer, lane) {
             self.shared.open(&peer, lane);
-            let letter = QueuedMessage {
-                message,
-                between: Some((self.shared.node, to)),
-            };
+            letter.between = Some((self.shared.node, to));
             return match between.queue(lane).push(letter) {
                 Ok(()) => Ok(()),
                 Err(EnqueueError::Full) => Err(NotSent::Full),
@@ -282,7 +295,7 @@ impl Net for ClusterNetwork {
             };
         }
         let queue = peer.queue(lane);
-        let letter = match queue.push(message.into()) {
+        let letter = match queue.push(letter) {
             Ok(()) => {
                 // The message is waiting for a connection. Make sure that a dial attempt is
                 // running, because the message would be stranded if the last one just ended.

@@ -35,7 +35,9 @@ pub(crate) enum EnqueueError {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct QueuedMessage {
-    pub message: Bytes,
+    /// The message is `head`, which is short and may be empty, followed by `tail`.
+    pub head: Bytes,
+    pub tail: Bytes,
     /// The original sender and final recipient of a relayed message. `None` for a direct message to
     /// the peer.
     pub between: Option<(u64, u64)>,
@@ -43,8 +45,17 @@ pub(crate) struct QueuedMessage {
 
 impl From<Bytes> for QueuedMessage {
     fn from(message: Bytes) -> QueuedMessage {
-        let between = None;
-        QueuedMessage { message, between }
+        QueuedMessage {
+            head: Bytes::new(),
+            tail: message,
+            between: None,
+        }
+    }
+}
+
+impl QueuedMessage {
+    pub(crate) fn len(&self) -> usize {
+        self.head.len() + self.tail.len()
     }
 }
 
@@ -105,7 +116,7 @@ impl Queue {
         if !state.has_room(self.limit) {
             return Err(EnqueueError::Full);
         }
-        state.bytes += letter.message.len();
+        state.bytes += letter.len();
         state.waiting.push_back(letter);
         self.has_sent.store(true, Ordering::Relaxed);
         state.extra.iter().for_each(|extra| extra.wake());
@@ -126,7 +137,7 @@ impl Queue {
             return None;
         }
         let letter = state.waiting.pop_front()?;
-        state.bytes -= letter.message.len();
+        state.bytes -= letter.len();
         let has_room = state.has_room(self.limit);
         drop(state);
         if has_room {

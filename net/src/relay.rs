@@ -105,8 +105,8 @@ impl Shared {
         {
             // If the queue is full, the message is dropped.
             let _ = peer.queue(lane).push(QueuedMessage {
-                message,
                 between: Some((from, to)),
+                ..message.into()
             });
         }
     }

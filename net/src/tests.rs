@@ -209,6 +209,22 @@ async fn messages_of_any_length_arrive_whole_both_ways() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn message_in_two_parts_arrives_as_one() {
+    let (one, two) = Cluster::new().pair().await;
+    send(&one, 2, TrafficClass::Bulk, bytes(1)).await;
+    received(&two).await;
+    let send_parts = |message: &Bytes| {
+        let (head, tail) = (message.slice(..70), message.slice(70..));
+        one.network.send_parts(2, TrafficClass::Bulk, head, tail)
+    };
+    for message in [70, 71, 16_384, 16_454, 1 << 20].map(bytes) {
+        send_parts(&message).unwrap();
+        assert!(received(&two).await == (1, message));
+    }
+    assert_eq!(send_parts(&bytes(MAX_MESSAGE + 1)), Err(NotSent::TooLong));
+}
+
 /// A peer that stops reading must neither miss elections nor exhaust our memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_peer_has_a_bounded_queue_and_still_gets_votes() {

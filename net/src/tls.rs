@@ -15,11 +15,16 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::version::TLS13;
 use rustls::{
-    ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme,
+    CipherSuite, ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig,
+    SignatureScheme,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use crate::grpc::MAX_HTTP_FRAME;
 use crate::identity::NodeKey;
+
+/// The most that is encrypted for one system call: an HTTP/2 frame, and the headers before it.
+pub(crate) const SEND_BUFFER: usize = MAX_HTTP_FRAME as usize + (16 << 10);
 
 /// This node's TLS configuration for outbound and inbound connections.
 #[derive(Clone)]
@@ -33,7 +38,7 @@ impl Tls {
         chain: Vec<CertificateDer<'static>>,
         key: &NodeKey,
     ) -> Result<Tls, rustls::Error> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(provider());
         let verifier = Arc::new(AnyKey(provider.clone()));
         let mut client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])?
@@ -54,6 +59,14 @@ impl Tls {
             acceptor: Arc::new(server).into(),
         })
     }
+}
+
+/// Prefers AES-128, which is faster than AES-256, and as strong as the key exchange and the certificates.
+fn provider() -> CryptoProvider {
+    let mut provider = ring::default_provider();
+    let suites = &mut provider.cipher_suites;
+    suites.sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    provider
 }
 
 /// The server name that TLS requires. Certificates are not checked against it.

@@ -48,6 +48,18 @@ pub trait Net: Send + Sync + 'static {
     /// Sends a message. An error means that it was not sent, but `Ok` does not guarantee delivery.
     fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent>;
 
+    /// Sends `head` and `tail` as one message. The real network does not copy a long tail.
+    #[doc(hidden)]
+    fn send_parts(
+        &self,
+        to: u64,
+        lane: TrafficClass,
+        head: Bytes,
+        tail: Bytes,
+    ) -> Result<(), NotSent> {
+        self.send(to, lane, [head, tail].concat().into())
+    }
+
     /// Resolves when this traffic class's queue may have capacity again.
     fn room(&self, _to: u64, _lane: TrafficClass) -> BoxFuture<'static, ()> {
         Box::pin(futures::future::ready(()))

@@ -29,6 +29,7 @@
 mod client;
 mod handler;
 mod handler_budget;
+mod heartbeat_replies;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -58,6 +59,7 @@ use tokio::sync::oneshot;
 use self::client::TransportPeers;
 use self::handler::PeerRequest;
 use self::handler_budget::HandlerBudget;
+use self::heartbeat_replies::HeartbeatReplies;
 use self::window::Windows;
 use self::wire::{Request, Response};
 use super::boot::duplicate;
@@ -71,6 +73,8 @@ use super::round_trips::RoundTrips;
 
 /// The timeout for requests that do not specify one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+const REFUSED: &str = "connection refused";
 
 /// This node's end of the network.
 pub(super) struct Transport {
@@ -98,6 +102,9 @@ pub(super) struct Inner {
     round_trips: RoundTrips,
     /// When each node's last message arrived, even if that was a late response.
     last_contact: Mutex<BTreeMap<NodeId, Instant>>,
+    /// When each node's port last refused a connection.
+    refused_at: Mutex<BTreeMap<NodeId, Instant>>,
+    heartbeat_replies: HeartbeatReplies,
     heard: Mutex<ProposalDedup>,
     /// The replicas that serve requests on this node; `None` until the groups are open.
     pub(super) groups: RwLock<Option<Arc<Registry>>>,
@@ -130,6 +137,8 @@ impl Transport {
             handlers: HandlerBudget::default(),
             round_trips: RoundTrips::default(),
             last_contact: Mutex::default(),
+            refused_at: Mutex::default(),
+            heartbeat_replies: HeartbeatReplies::default(),
             heard: Mutex::default(),
             groups: RwLock::new(None),
             service: RwLock::new(None),
@@ -293,6 +302,7 @@ impl Inner {
     async fn watch_refusals(self: Arc<Self>) {
         loop {
             let node = NodeId(self.net.refusal().await);
+            self.refused_at.lock().insert(node, clock::now());
             let pending: Vec<_> = self
                 .waiting
                 .lock()
@@ -300,7 +310,7 @@ impl Inner {
                 .collect();
             for (_, (_, waiting)) in pending {
                 // The request may have just timed out.
-                let _ = waiting.send(Response::Peer(peer_requests::failed("connection refused")));
+                let _ = waiting.send(Response::Peer(peer_requests::failed(REFUSED)));
             }
             let groups = self.groups.read().clone();
             for group in groups.iter().flat_map(|groups| groups.all()) {
@@ -428,9 +438,14 @@ impl Inner {
                 let left = deadline.since(clock::now()).as_millis() as u64;
                 ask.within_ms = left.max(1);
             }
-            let bytes = wire::encode(message, envelope)?;
-            let lane = wire::lane_by_length(lane, bytes.len());
-            let sent = self.net.send(to.0, lane, bytes);
+            let (lane, sent) = if let Some((head, frame)) = wire::encode_frame(message) {
+                let lane = wire::lane_by_length(lane, head.len() + frame.len());
+                (lane, self.net.send_parts(to.0, lane, head, frame))
+            } else {
+                let bytes = wire::encode(message, envelope)?;
+                let lane = wire::lane_by_length(lane, bytes.len());
+                (lane, self.net.send(to.0, lane, bytes))
+            };
             if sent != Err(NotSent::Full) {
                 return sent;
             }

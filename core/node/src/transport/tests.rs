@@ -82,6 +82,31 @@ fn queued_request_carries_its_remaining_timeout() {
 }
 
 #[test]
+fn frame_is_sent_without_a_copy_and_decodes_as_usual() {
+    for len in [1, 122, 127, 128, 16_380, 1 << 20] {
+        let bytes = Bytes::from(vec![7; len]);
+        let what = Some(ask::What::StoreFrame(peer::StoreFrame {
+            name: Some(peer::FrameName::default()),
+            bytes: bytes.clone(),
+            crc64: 9,
+        }));
+        let mut message = peer::Message {
+            number: 5,
+            content: Some(Content::Ask(peer::Ask {
+                group: 3,
+                what,
+                within_ms: 100,
+            })),
+            ..Default::default()
+        };
+        let (head, frame) = wire::encode_frame(&mut message).unwrap();
+        assert_eq!(frame.as_ptr(), bytes.as_ptr());
+        let decoded = peer::Message::decode(&[head, frame].concat()[..]).unwrap();
+        assert!(decoded == message, "{len}");
+    }
+}
+
+#[test]
 fn request_on_a_full_lane_times_out() {
     run(1, async {
         let net = Arc::new(Narrow::default());

@@ -5,9 +5,10 @@ use minikv_base::buffers;
 use minikv_base::env::net::{NotSent, TrafficClass};
 use minikv_proto::drive::FragmentFile;
 use minikv_proto::drive::ask::What as DriveAsk;
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, ask, message::Content, reply};
 use minikv_proto::{backup, control};
 use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
 
 use super::window::{Resource, Transfer};
 
@@ -137,6 +138,37 @@ pub(super) fn encode(
         envelope.encode(&mut rest).map_err(|_| NotSent::TooLong)?;
     }
     Ok(buffer.into())
+}
+
+/// Encodes a request to store a frame, without copying the frame. Returns the bytes that precede the
+/// frame, and the frame. `None` for any other message.
+///
+/// The request is encoded twice: without the frame, and then with nothing else. Protobuf merges the two.
+pub(super) fn encode_frame(message: &mut peer::Message) -> Option<(Bytes, Bytes)> {
+    /// The numbers of `StoreFrame.bytes`, `Ask.store_frame` and `Message.ask`.
+    const FIELDS: [u32; 3] = [2, 20, 8];
+    let frame = std::mem::take(frame_in(message)?);
+    let mut head = message.encode_to_vec();
+    *frame_in(message)? = frame.clone();
+    let start = head.len();
+    for field in FIELDS {
+        let nested = head.len() - start;
+        encode_key(field, WireType::LengthDelimited, &mut head);
+        encode_varint((nested + frame.len()) as u64, &mut head);
+        // A field's header precedes those of the fields within it.
+        head[start..].rotate_left(nested);
+    }
+    Some((head.into(), frame))
+}
+
+fn frame_in(message: &mut peer::Message) -> Option<&mut Bytes> {
+    match &mut message.content {
+        Some(Content::Ask(peer::Ask {
+            what: Some(ask::What::StoreFrame(frame)),
+            ..
+        })) => Some(&mut frame.bytes),
+        _ => None,
+    }
 }
 
 /// Requests for data, acknowledgments and small objects do not wait behind large transfers.
