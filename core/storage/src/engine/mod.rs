@@ -133,6 +133,21 @@ pub type RowIter<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineErro
 /// A point-in-time view of the rows.
 pub trait View: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
+    /// Passes the position and row of each key that exists to `found`, in any order. It is fastest
+    /// for ascending keys. `found` must not use the engine.
+    #[doc(hidden)]
+    fn get_many(
+        &self,
+        keys: &[&[u8]],
+        found: &mut dyn FnMut(usize, &[u8]),
+    ) -> Result<(), EngineError> {
+        for (at, key) in keys.iter().enumerate() {
+            if let Some(row) = self.get(key)? {
+                found(at, &row);
+            }
+        }
+        Ok(())
+    }
     /// Rows with `from <= key < to`, ascending; an empty `to` means no upper bound. The iterator
     /// reads lazily and sees one point in time, even during concurrent writes. It ends after an
     /// error.

@@ -170,28 +170,21 @@ impl Inner {
         } else {
             Vec::new()
         };
-        let mut scratch = Vec::new();
-        let rows: Vec<MemtableRow> = batch
-            .changes
-            .iter()
-            .map(|(key, row)| MemtableRow::new(key, row.as_deref(), &mut scratch))
-            .collect();
         let Recent { overlay, gaps, .. } = &mut *self.recent.write();
         let mut moved = 0u128;
-        for (at, row) in rows.into_iter().enumerate() {
+        overlay.newest.write_many(&batch.changes, |at, replaced| {
             let (key, new) = &batch.changes[at];
             if new.is_some() {
                 gaps.exclude(key);
             }
-            let replaced = overlay.newest.insert(row);
             if !compute {
-                continue;
+                return;
             }
             moved = moved.wrapping_add(match replaced {
                 Some(replaced) => delta(key, replaced.value(), new.as_deref()),
                 None => delta(key, None, new.as_deref()).wrapping_sub(old[at]),
             });
-        }
+        });
         if let Some(given) = batch.digest_delta {
             assert!(
                 !compute || given == moved,
@@ -297,6 +290,31 @@ impl View for Native {
             return Ok(known);
         }
         Ok(self.0.store.set().find(key)?.flatten())
+    }
+
+    fn get_many(
+        &self,
+        keys: &[&[u8]],
+        found: &mut dyn FnMut(usize, &[u8]),
+    ) -> Result<(), EngineError> {
+        let mut unknown = Vec::new();
+        let recent = self.0.recent.read();
+        for (at, newest) in recent.overlay.newest.get_many(keys).enumerate() {
+            let newest = newest.map(MemtableRow::value);
+            match newest.or_else(|| recent.overlay.find_frozen(keys[at])) {
+                Some(Some(row)) => found(at, row),
+                Some(None) => {}
+                None => unknown.push(at),
+            }
+        }
+        drop(recent);
+        let set = self.0.store.set();
+        for at in unknown {
+            if let Some(Some(row)) = set.find(keys[at])? {
+                found(at, &row);
+            }
+        }
+        Ok(())
     }
 
     fn scan<'a>(&'a self, from: &[u8], to: &[u8]) -> RowIter<'a> {

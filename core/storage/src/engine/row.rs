@@ -30,6 +30,18 @@ impl MemtableRow {
         MemtableRow(Arc::from(&scratch[..]))
     }
 
+    /// Replaces the value in place, if the length stays the same and nothing shares this row.
+    pub(super) fn try_overwrite(&mut self, value: &[u8]) -> bool {
+        if self.value().is_some_and(|old| old.len() == value.len())
+            && let Some(bytes) = Arc::get_mut(&mut self.0)
+        {
+            let start = bytes.len() - value.len();
+            bytes[start..].copy_from_slice(value);
+            return true;
+        }
+        false
+    }
+
     fn word(&self) -> u32 {
         let mut word = [0; WORD];
         word.copy_from_slice(&self.0[..WORD]);

@@ -14,6 +14,8 @@
 //! * an inner node's key `i` is at most every key under child `i`, and greater than every key under
 //!   child `i - 1`.
 
+mod many;
+
 use std::sync::Arc;
 
 use super::row::{MemtableRow, shared_prefix};
@@ -218,11 +220,16 @@ impl Tree {
     }
 
     pub fn get(&self, key: &[u8]) -> Option<&MemtableRow> {
+        let leaf = self.leaf_of(key);
+        leaf.find(key).ok().map(|at| &leaf.rows[at])
+    }
+
+    fn leaf_of(&self, key: &[u8]) -> &Node {
         let mut node = &self.root;
         while !node.is_leaf() {
             node = &node.children[node.child_of(key)];
         }
-        node.find(key).ok().map(|at| &node.rows[at])
+        node
     }
 
     /// The first row whose key is greater than `key`.
@@ -428,7 +435,7 @@ mod tests {
 
     type Model = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-    fn rows(tree: &Tree, from: &[u8]) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+    pub(super) fn rows(tree: &Tree, from: &[u8]) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let mut cursor = tree.seek(from);
         let mut found = Vec::new();
         while let Some(row) = cursor.row() {
@@ -443,7 +450,7 @@ mod tests {
     }
 
     /// Keys that `heads` could confuse: they share long prefixes, are prefixes of each other, and end in zeros.
-    fn key() -> impl Strategy<Value = Vec<u8>> {
+    pub(super) fn key() -> impl Strategy<Value = Vec<u8>> {
         prop_oneof![
             proptest::collection::vec(0u8..3, 0..12),
             (0u32..4000).prop_map(|n| [
