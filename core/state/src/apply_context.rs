@@ -24,7 +24,7 @@ use super::usage::Charges;
 use super::write_set::{WriteSet, damaged};
 
 /// The maximum length of an object key, in bytes.
-const MAX_KEY: usize = 1024;
+pub(super) const MAX_KEY: usize = 1024;
 
 /// Why a rule stopped.
 #[derive(Debug)]
@@ -215,6 +215,11 @@ impl<'a> ApplyContext<'a> {
     pub fn next_seq(&mut self, vshard: VShard) -> Result<u64, Stop> {
         let row = self.vshard_row(vshard)?;
         let row = row.ok_or_else(|| damaged(&keys::vshard(vshard), "no such vshard here"))?;
+        Ok(self.next_seq_in(&row))
+    }
+
+    #[inline]
+    pub fn next_seq_in(&mut self, row: &row::Vshard) -> u64 {
         let since = self.group.index.saturating_sub(row.since_index);
         let seq = row.seq_base + (since << SEQ_SHIFT) + self.writes;
         self.writes += 1;
@@ -222,7 +227,7 @@ impl<'a> ApplyContext<'a> {
             self.writes < 1 << SEQ_SHIFT,
             "an entry writes fewer versions than its share of the sequence"
         );
-        Ok(seq)
+        seq
     }
 
     /// Index and ordinal of the next item that this entry puts on the free list.
@@ -254,8 +259,7 @@ impl<'a> ApplyContext<'a> {
     pub fn locate(&mut self, target: &wire::Target) -> Result<VShard, Stop> {
         let vshard = VShard::of(BucketId(target.bucket), &target.key);
         let row = self.vshard_row(vshard)?.ok_or(TryAgain::Moved(0))?;
-        let frozen = row.state != row::VshardState::VshardOwned as i32;
-        if frozen || row.epoch != target.vshard_epoch {
+        if !is_owned_at(&row, target.vshard_epoch) {
             return Err(TryAgain::Moved(row.epoch).into());
         }
         Ok(vshard)
@@ -375,6 +379,10 @@ impl<'a> ApplyContext<'a> {
         }
         Ok(())
     }
+}
+
+pub(super) fn is_owned_at(vshard: &row::Vshard, epoch: u64) -> bool {
+    vshard.state == row::VshardState::VshardOwned as i32 && vshard.epoch == epoch
 }
 
 /// The lowest bits of a sequence count the versions of one entry.

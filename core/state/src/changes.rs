@@ -116,7 +116,7 @@ impl ApplyContext<'_> {
         Ok(whole_from)
     }
 
-    fn keeps_changes(&mut self, vshard: VShard) -> Result<bool, Stop> {
+    pub fn keeps_changes(&mut self, vshard: VShard) -> Result<bool, Stop> {
         if let Some(are_kept) = self.changes.are_kept {
             return Ok(are_kept);
         }

@@ -41,8 +41,7 @@ impl ApplyContext<'_> {
 
     /// Turns a piece of this entry's payload into content.
     pub fn keep_inline(&mut self, inline: &wire::Inline, size: u64) -> Result<row::Content, Stop> {
-        let end = u64::from(inline.offset) + u64::from(inline.len);
-        if inline.len == 0 || u64::from(inline.len) != size || end > u64::from(self.payload_len()) {
+        if !is_valid_piece(inline, size, self.payload_len()) {
             return Err(Malformed("piece of the payload").into());
         }
         self.payload_kept = true;
@@ -157,6 +156,11 @@ impl ApplyContext<'_> {
         }
         Ok(true)
     }
+}
+
+pub(super) fn is_valid_piece(inline: &wire::Inline, size: u64, payload_len: u32) -> bool {
+    let end = u64::from(inline.offset) + u64::from(inline.len);
+    inline.len > 0 && u64::from(inline.len) == size && end <= u64::from(payload_len)
 }
 
 fn share_key(vshard: VShard, kind: &Kind) -> Result<Bytes, Stop> {

@@ -17,6 +17,7 @@ pub use minikv_proto::entry::{Entry, entry::Body};
 use prost::Message;
 
 use super::cluster_version::{ClusterVersion, needed_by};
+use super::plain_puts::PlainEntry;
 use super::ttl::ttl_to_wire;
 
 #[derive(Clone, Debug)]
@@ -73,13 +74,17 @@ pub struct ForwardedEntry {
 /// Replaces the time of a forwarded entry, and leaves all other bytes unchanged. Rejects an entry
 /// that this build cannot decode completely.
 pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<ForwardedEntry, ForwardedEntryError> {
-    let frame = decode(bytes)?;
     let mut rest = bytes.clone();
     let len = prost::decode_length_delimiter(&mut rest).map_err(|_| Malformed("entry"))?;
-    // Unknown fields are dropped in decoding, so they show up as a length mismatch.
-    let body = match &frame.entry.body {
-        Some(body) if frame.entry.encoded_len() == len => body,
-        _ => return Err(ForwardedEntryError::NotKnown),
+    let (needs, entry) = if let Some(plain) = PlainEntry::parse(bytes) {
+        (plain.needs(), plain.header)
+    } else {
+        let entry = decode(bytes)?.entry;
+        // Unknown fields are dropped in decoding, so they show up as a length mismatch.
+        match &entry.body {
+            Some(body) if entry.encoded_len() == len => (needed_by(body), entry),
+            _ => return Err(ForwardedEntryError::NotKnown),
+        }
     };
     let time = |now_ms| Entry {
         now_ms,
@@ -87,7 +92,7 @@ pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<ForwardedEntry, Forwarded
     };
     // The time is the first field of the encoded entry.
     let (old, new) = (
-        time(frame.entry.now_ms).encode_to_vec(),
+        time(entry.now_ms).encode_to_vec(),
         time(now_ms).encode_to_vec(),
     );
     if !rest.starts_with(&old) {
@@ -101,8 +106,8 @@ pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<ForwardedEntry, Forwarded
     out.extend_from_slice(&rest);
     Ok(ForwardedEntry {
         bytes: out.freeze(),
-        payload_len: frame.entry.payload_len,
-        needs: needed_by(body),
+        payload_len: entry.payload_len,
+        needs,
     })
 }
 

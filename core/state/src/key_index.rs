@@ -14,6 +14,7 @@
 //! Elsewhere: listing from it (`list_index`), proposing the build (`leader::key_index`).
 
 use bytes::Bytes;
+use minikv_base::ids::BucketId;
 use minikv_proto::listing::KeyIndex;
 use minikv_storage::engine::{EngineError, View};
 
@@ -120,6 +121,29 @@ impl ApplyContext<'_> {
         };
         self.ledger.put_row(keys::key_index(), &progress)?;
         Ok(Done::More(!progress.complete))
+    }
+
+    /// Indexes objects whose rows are new and bypass the write set. Takes their row keys and keys.
+    pub(crate) fn index_new_objects<'k>(
+        &mut self,
+        bucket: BucketId,
+        objects: impl Iterator<Item = (&'k [u8], &'k [u8])>,
+    ) -> Result<(), EngineError> {
+        let mut objects = objects.peekable();
+        if objects.peek().is_none() {
+            return Ok(());
+        }
+        let progress: KeyIndex = self.ledger.row(&keys::key_index())?.unwrap_or_default();
+        for (row_key, key) in objects {
+            if progress.complete || row_key < progress.next {
+                self.ledger.replace(
+                    keys::indexed_key(bucket, key),
+                    None,
+                    Some(KeyState::Object.to_row()),
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Brings the index in line with the `current` rows that this entry has changed.

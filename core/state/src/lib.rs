@@ -42,6 +42,7 @@ mod missing_copies;
 mod nodes;
 pub mod packs;
 pub mod placement_policy;
+pub mod plain_puts;
 mod prepare;
 pub mod preserved;
 mod put;

@@ -8,6 +8,7 @@ use super::apply_result::Done;
 use super::conditions;
 use super::ttl::check_ttl;
 
+pub(super) const MAX_ETAG: usize = 128;
 /// The maximum metadata size of a version or upload, in bytes.
 pub(super) const MAX_META: usize = 16 << 10;
 /// The maximum size of a tag set, in bytes. It fits ten of the longest tags that S3 allows.
@@ -37,7 +38,7 @@ pub(super) fn checked(version: Option<&wire::NewVersion>) -> Result<&wire::NewVe
     check_ttl(version.ttl_ms)?;
     let too_large = version.meta.len() > MAX_META
         || version.tags.len() > MAX_TAGS
-        || version.etag.len() > 128
+        || version.etag.len() > MAX_ETAG
         || version.size > MAX_SIZE;
     if too_large {
         return Err(Malformed("version too large"));

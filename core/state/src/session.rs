@@ -12,9 +12,11 @@
 //! * A command with a closed sequence or an unknown session changes nothing. Whether it was applied before stays unknown.
 //! * A `TryAgain` leaves no result: the same sequence may be delivered again, and be decided then.
 
+use bytes::Bytes;
 use minikv_base::ids::TxnId;
 use minikv_proto::entry as wire;
 use minikv_proto::row;
+use prost::Message;
 
 use crate::apply_context::{ApplyContext, Stop, unsupported};
 use crate::apply_result::{ApplyResult, Done, TryAgain};
@@ -68,15 +70,24 @@ impl ApplyContext<'_> {
     pub fn keep_result(
         &mut self,
         command: &wire::Command,
-        mut session: row::Session,
+        session: row::Session,
         answer: &ApplyResult,
+    ) -> Result<(), Stop> {
+        self.keep_encoded_result(command, session, answer.to_wire().encode_to_vec().into())
+    }
+
+    pub fn keep_encoded_result(
+        &mut self,
+        command: &wire::Command,
+        mut session: row::Session,
+        answer: Bytes,
     ) -> Result<(), Stop> {
         let result = keys::result(command.session, command.sequence);
         if command.sequence > session.highest {
-            self.ledger.put_new_row(result, &answer.to_wire())?;
+            self.ledger.put_new(result, answer)?;
             session.highest = command.sequence;
         } else {
-            self.ledger.put_row(result, &answer.to_wire())?;
+            self.ledger.put(result, answer)?;
         }
         session.lowest = session.lowest.max(command.lowest);
         let sweep_to = session

@@ -1,6 +1,8 @@
 //! A transaction within one group: checks and writes in one entry.
 //!
 //! Always true: either every check passes and every write is applied, or nothing changes.
+//!
+//! Elsewhere: a fast path for entries of puts, which must follow every change here (`plain_puts`).
 
 use std::collections::BTreeSet;
 

@@ -64,6 +64,11 @@ impl<'a> WriteSet<'a> {
         self.operations
     }
 
+    /// Counts reads and writes that bypass this set.
+    pub fn count_operations(&mut self, operations: u32) {
+        self.operations += operations;
+    }
+
     pub fn get(&mut self, key: &Bytes) -> Result<Option<Bytes>, EngineError> {
         let untouched = match self.rows.entry(key.clone().into()) {
             Entry::Occupied(touched) => return Ok(touched.get().now.clone()),
@@ -93,19 +98,22 @@ impl<'a> WriteSet<'a> {
     /// Writes a row that cannot exist yet, for example because this entry's index is in its key.
     /// Saves a read.
     pub fn put_new_row(&mut self, key: Bytes, row: &impl Message) -> Result<(), EngineError> {
+        self.put_new(key, Bytes::from(row.encode_to_vec()))
+    }
+
+    pub fn put_new(&mut self, key: Bytes, row: Bytes) -> Result<(), EngineError> {
         debug_assert!(
             matches!(self.view.get(&key), Ok(None) | Err(_)),
             "the row already exists"
         );
         self.operations += 1;
-        let now = Some(Bytes::from(row.encode_to_vec()));
         self.rows
             .entry(key.into())
             .or_insert(Touched {
                 before: None,
                 now: None,
             })
-            .now = now;
+            .now = Some(row);
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! Encodes a command as the bytes of an entry.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use minikv_base::types::content::Malformed;
 use minikv_base::types::{KvError, Refusal};
 use minikv_proto::entry as wire;
@@ -36,6 +36,8 @@ pub(crate) fn of_peer(
 /// A command that has no session and no time yet.
 pub struct Proposal<'a> {
     entry: Entry,
+    /// The encoded length of the entry's body, which is costly to compute for many writes.
+    body_len: usize,
     payload: &'a [u8],
 }
 
@@ -47,13 +49,18 @@ impl<'a> Proposal<'a> {
             payload_len: 0,
             body: Some(body),
         };
-        let len = entry.encoded_len() + payload.len() + ROOM_FOR_COMMAND;
+        let body_len = entry.encoded_len();
+        let len = body_len + payload.len() + ROOM_FOR_COMMAND;
         if len > MAX_ENTRY_BYTES {
             let what = format!("a command of {len} bytes (at most {MAX_ENTRY_BYTES})");
             return Err(Refusal::Unsupported(what).into());
         }
         entry.payload_len = payload.len() as u32;
-        Ok(Proposal { entry, payload })
+        Ok(Proposal {
+            entry,
+            body_len,
+            payload,
+        })
     }
 
     pub(super) fn body(&self) -> Option<&Body> {
@@ -69,16 +76,20 @@ impl<'a> Proposal<'a> {
     /// The approximate number of bytes that it takes in the log.
     #[allow(clippy::len_without_is_empty, reason = "a proposal is never empty")]
     pub fn len(&self) -> usize {
-        self.entry.encoded_len() + self.payload.len() + 128
+        self.body_len + self.payload.len() + 128
     }
 
     /// The bytes to propose, with the time and, optionally, a session and sequence number.
     pub fn stamp(&mut self, now_ms: u64, command: Option<wire::Command>) -> Command {
         self.entry.now_ms = now_ms;
         self.entry.command = command;
-        let len = self.entry.encoded_len();
+        let header = Entry {
+            body: None,
+            ..self.entry
+        };
+        let len = header.encoded_len() + self.body_len;
         let room = prost::length_delimiter_len(len) + len + self.payload.len();
-        let mut bytes = BytesMut::with_capacity(room);
+        let mut bytes = Vec::with_capacity(room);
         // Encoding into a buffer that grows cannot fail.
         let _ = prost::encode_length_delimiter(len, &mut bytes);
         self.entry.encode_raw(&mut bytes);

@@ -143,6 +143,16 @@ impl<'a> Round<'a> {
     }
 
     fn command(&mut self, id: LogId, command: &Bytes) -> Result<ApplyResult, EntryError> {
+        let group = GroupContext {
+            id: self.replica.id,
+            index: id.index,
+            term: id.term,
+        };
+        if let Some((applied, payload_len)) = state::plain_puts::apply(&self.rows, &group, command)
+        {
+            self.replica.store.repair_budget.note_request();
+            return self.add(id, applied, payload_len, None);
+        }
         let malformed = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let frame = state::entry::decode(command).map_err(malformed)?;
         // Clients may all be connected to other nodes. Their writes still use this node's disk.
@@ -151,11 +161,23 @@ impl<'a> Round<'a> {
         {
             self.replica.store.repair_budget.note_request();
         }
-        let group = GroupContext {
-            id: self.replica.id,
-            index: id.index,
-            term: id.term,
-        };
+        let applied = state::apply::apply(&self.rows, &group, &frame.entry)?;
+        self.add(
+            id,
+            applied,
+            frame.entry.payload_len,
+            frame.entry.body.as_ref(),
+        )
+    }
+
+    /// Adds the outcome of an entry to the round. The `body` of plain puts is not decoded.
+    fn add(
+        &mut self,
+        id: LogId,
+        applied: Applied,
+        payload_len: u32,
+        body: Option<&Body>,
+    ) -> Result<ApplyResult, EntryError> {
         let Applied {
             changes,
             answer,
@@ -163,22 +185,22 @@ impl<'a> Round<'a> {
             claimed,
             digest,
             operations: _,
-        } = state::apply::apply(&self.rows, &group, &frame.entry)?;
+        } = applied;
         let payload = PayloadId {
-            group: group.id,
+            group: self.replica.id,
             index: id.index,
             term: id.term,
         };
         // Record the payload's location even if this entry was rejected and dropped its own
         // payload. Recovery records the location of every payload in the log, and only a recorded
         // location can be removed.
-        if !frame.payload.is_empty() {
+        if payload_len > 0 {
             self.replica.store.record_payload(payload)?;
         }
         let is_new_timer =
             |(key, row): &(Bytes, Option<Bytes>)| row.is_some() && keys::parse_timer(key).is_some();
         self.sets_timers |= changes.iter().any(is_new_timer);
-        if let Some(Body::ShortDone(done)) = &frame.entry.body {
+        if let Some(Body::ShortDone(done)) = body {
             // A disk that was restored from a snapshot lacks copies that this node has confirmed.
             self.claimed.extend(self.own_confirmed_copy(done)?);
         }
@@ -186,7 +208,7 @@ impl<'a> Round<'a> {
         self.digest = self.digest.wrapping_add(digest);
         self.dropped.extend(dropped);
         self.claimed.extend(claimed);
-        if let (Some(Body::Deal(deal)), ApplyResult::Done(_)) = (&frame.entry.body, &answer) {
+        if let (Some(Body::Deal(deal)), ApplyResult::Done(_)) = (body, &answer) {
             self.dealt.extend(AccountId::of_wire(deal.account.as_ref()));
         }
         Ok(answer)

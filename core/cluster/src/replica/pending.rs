@@ -4,7 +4,6 @@
 //! Several entries are written to the engine together, and each must see the changes of those before it.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map;
 use std::iter::Peekable;
 use std::ops::Bound;
 
@@ -15,6 +14,8 @@ const MIN_MERGED: usize = 32;
 
 pub struct PendingRows<'a> {
     base: &'a dyn View,
+    /// The sorted changes of the only entry so far. A second entry moves them to `changes`.
+    only: Vec<(Bytes, Option<Bytes>)>,
     changes: BTreeMap<Bytes, Option<Bytes>>,
 }
 
@@ -22,11 +23,19 @@ impl<'a> PendingRows<'a> {
     pub fn over(base: &'a dyn View) -> PendingRows<'a> {
         PendingRows {
             base,
+            only: Vec::new(),
             changes: BTreeMap::new(),
         }
     }
 
     pub fn change(&mut self, changes: Vec<(Bytes, Option<Bytes>)>) {
+        if self.changes.is_empty() {
+            if self.only.is_empty() {
+                self.only = changes;
+                return;
+            }
+            self.changes = std::mem::take(&mut self.only).into_iter().collect();
+        }
         // An entry's changes are sorted, so merging many is cheaper than searching for each.
         if changes.len() >= MIN_MERGED.max(self.changes.len() / 4) {
             self.changes.append(&mut changes.into_iter().collect());
@@ -37,16 +46,44 @@ impl<'a> PendingRows<'a> {
 
     /// All changes, ascending by key.
     pub(crate) fn into_changes(self) -> Vec<(Bytes, Option<Bytes>)> {
+        if self.changes.is_empty() {
+            return self.only;
+        }
         self.changes.into_iter().collect()
+    }
+
+    fn changed(&self, key: &[u8]) -> Option<&Option<Bytes>> {
+        match self.only.binary_search_by(|(other, _)| other[..].cmp(key)) {
+            Ok(at) => Some(&self.only[at].1),
+            Err(_) => self.changes.get(key),
+        }
     }
 }
 
 impl View for PendingRows<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        match self.changes.get(key) {
+        match self.changed(key) {
             Some(row) => Ok(row.clone()),
             None => self.base.get(key),
         }
+    }
+
+    fn get_many(
+        &self,
+        keys: &[&[u8]],
+        found: &mut dyn FnMut(usize, &[u8]),
+    ) -> Result<(), EngineError> {
+        let changed: Vec<_> = keys.iter().map(|key| self.changed(key)).collect();
+        for (at, row) in changed.iter().enumerate() {
+            if let Some(Some(row)) = row {
+                found(at, row);
+            }
+        }
+        self.base.get_many(keys, &mut |at, row| {
+            if changed[at].is_none() {
+                found(at, row);
+            }
+        })
     }
 
     fn scan<'b>(&'b self, from: &[u8], to: &[u8]) -> RowIter<'b> {
@@ -59,6 +96,9 @@ impl View for PendingRows<'_> {
             return base;
         }
         let changes = self.changes.range::<[u8], _>((Bound::Included(from), end));
+        let only = &self.only[self.only.partition_point(|(key, _)| key < from)..];
+        let only = &only[..only.partition_point(|(key, _)| to.is_empty() || key < to)];
+        let changes = changes.chain(only.iter().map(|(key, row)| (key, row)));
         Box::new(Merged {
             base: base.peekable(),
             changes: changes.peekable(),
@@ -66,12 +106,14 @@ impl View for PendingRows<'_> {
     }
 }
 
-struct Merged<'a> {
+struct Merged<'a, Changes: Iterator> {
     base: Peekable<RowIter<'a>>,
-    changes: Peekable<btree_map::Range<'a, Bytes, Option<Bytes>>>,
+    changes: Peekable<Changes>,
 }
 
-impl Iterator for Merged<'_> {
+impl<'a, Changes: Iterator<Item = (&'a Bytes, &'a Option<Bytes>)>> Iterator
+    for Merged<'a, Changes>
+{
     type Item = Result<(Bytes, Bytes), EngineError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -133,6 +175,17 @@ mod tests {
         let base = Rows(["a", "c", "e"].map(|key| (row(key), row("old"))).into());
         let mut pending = PendingRows::over(&base);
         pending.change(vec![(row("a"), None), (row("b"), Some(row("new")))]);
+        let mut found = BTreeMap::new();
+        let mut keep = |at, row: &[u8]| _ = found.insert(at, Bytes::copy_from_slice(row));
+        pending
+            .get_many(&[b"a", b"b", b"c", b"d"], &mut keep)
+            .unwrap();
+        assert_eq!(found, [(1, row("new")), (2, row("old"))].into());
+        let count = |from: &[u8], to: &[u8]| pending.scan(from, to).count();
+        assert_eq!(
+            [count(b"", b"b"), count(b"b", b""), count(b"c", b"")],
+            [0, 3, 2]
+        );
         pending.change(vec![(row("e"), Some(row("new"))), (row("f"), None)]);
         let seen = |from: &[u8], to: &[u8]| -> Vec<(Bytes, Bytes)> {
             pending.scan(from, to).map(Result::unwrap).collect()

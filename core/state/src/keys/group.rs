@@ -41,7 +41,12 @@ pub(crate) fn history_start(bucket: BucketId) -> Bytes {
 
 /// A shard that the group owns.
 pub fn vshard(vshard: VShard) -> Bytes {
-    Key::new(SPACE, VSHARD, 1).u8(vshard.0).done()
+    Bytes::copy_from_slice(&vshard_array(vshard))
+}
+
+pub(crate) fn vshard_array(vshard: VShard) -> [u8; 4] {
+    let [high, low] = SPACE.to_be_bytes();
+    [high, low, VSHARD, vshard.0]
 }
 
 /// All shards that the group owns.

@@ -17,10 +17,18 @@ const SHARE: u8 = 0x07;
 /// The newest version of a key.
 pub fn current(vshard: VShard, bucket: BucketId, key: &[u8]) -> Bytes {
     // With spare capacity, `Bytes` would need a second allocation.
-    Key::of(vshard, CURRENT, key.len() + 10)
-        .u64(bucket.0)
-        .key(key)
-        .done()
+    append_current(Vec::with_capacity(key.len() + 13), vshard, bucket, key).into()
+}
+
+#[inline]
+pub(crate) fn append_current(
+    buffer: Vec<u8>,
+    vshard: VShard,
+    bucket: BucketId,
+    key: &[u8],
+) -> Vec<u8> {
+    let kind = Key(buffer).u16(u16::from(vshard.0)).u8(CURRENT);
+    kind.u64(bucket.0).key(key).0
 }
 
 /// The newest versions of all keys of a bucket that start with `prefix`.

@@ -56,6 +56,8 @@ mod packed_runs;
 #[cfg(test)]
 mod packs;
 #[cfg(test)]
+mod plain_puts;
+#[cfg(test)]
 mod preserved;
 #[cfg(test)]
 mod quorum_recovery;

@@ -15,7 +15,7 @@ fn of_tenant() -> AccountId {
     AccountId::Tenant(TenantId(TENANT))
 }
 
-fn close_body(account: AccountId, epoch: u64) -> Body {
+pub(super) fn close_body(account: AccountId, epoch: u64) -> Body {
     Body::SetLimited(wire::SetLimited {
         account: Some(account.to_wire()),
         epoch,
@@ -29,7 +29,7 @@ fn close(w: &mut World, account: AccountId, epoch: u64) -> QuotaAmount {
     }
 }
 
-fn credit(account: AccountId, epoch: u64, bytes: u64, objects: u64) -> Body {
+pub(super) fn credit(account: AccountId, epoch: u64, bytes: u64, objects: u64) -> Body {
     Body::Credit(wire::Credit {
         account: Some(account.to_wire()),
         epoch,
