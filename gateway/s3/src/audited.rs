@@ -338,32 +338,32 @@ impl FinishedRequest {
             request_id: text(self.id.as_ref()),
             additional_event_data: traffic,
         };
-        for one in who.iter().flat_map(|who| &who.changed) {
+        let changed = who.map_or(&[][..], |who| &who.changed);
+        for alike in
+            changed.chunk_by(|a, b| (a.api, &a.bucket, a.error) == (b.api, &b.bucket, b.error))
+        {
+            let one = &alike[0];
             record.event_name = one.api;
             record.read_only = is_read(one.api);
             record.request_parameters.bucket_name = cut(&one.bucket);
-            record.request_parameters.key = cut(&one.key);
             record.error_code = one.error;
             record.recipient = who.and_then(|who| who.caller.buckets().tenant_of(&one.bucket));
-            lines.add(&record);
+            let keys: Vec<_> = alike.iter().map(|one| cut(&one.key)).collect();
+            lines.add_for_keys(&record, &keys);
         }
-        if who.is_some_and(|who| !who.changed.is_empty()) {
+        if !changed.is_empty() {
             return;
         }
         let Some(deleted) = who.and_then(|who| who.deleted.as_deref()) else {
             return lines.add(&record);
         };
         // One record per key, as if each had been deleted separately.
-        for Deletion {
-            key,
-            version,
-            error,
-        } in deleted
-        {
-            record.request_parameters.key = cut(key);
+        for alike in deleted.chunk_by(|a, b| (&a.version, a.error) == (&b.version, b.error)) {
+            let Deletion { version, error, .. } = &alike[0];
             record.request_parameters.version_id = cut(version.as_deref().unwrap_or_default());
             record.error_code = *error;
-            lines.add(&record);
+            let keys: Vec<_> = alike.iter().map(|one| cut(&one.key)).collect();
+            lines.add_for_keys(&record, &keys);
         }
     }
 }

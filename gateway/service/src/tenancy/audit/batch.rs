@@ -8,12 +8,14 @@
 //! * keys sort by time, and a node never writes two objects with the same time;
 //! * a node's sequence numbers start at 1 and increase by one.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, BufWriter, Read};
 
 use bytes::Bytes;
 use minikv_model::object::etag::hex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+
+use super::key_list;
 
 const FORMAT: u32 = 1;
 const LEVEL: i32 = 1;
@@ -75,10 +77,10 @@ pub struct Packed {
 
 impl Packed {
     pub fn new(text: &[u8]) -> std::io::Result<Packed> {
-        Ok(Packed {
-            records: text.iter().filter(|byte| **byte == b'\n').count() as u64,
-            bytes: zstd::encode_all(text, LEVEL)?,
-        })
+        let mut out = BufWriter::new(zstd::Encoder::new(Vec::new(), LEVEL)?);
+        let records = key_list::expand(text, &mut out)?;
+        let bytes = out.into_inner()?.finish()?;
+        Ok(Packed { records, bytes })
     }
 
     pub fn size(&self) -> usize {

@@ -24,6 +24,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 const MAX_TEXT: usize = 256 << 10;
 /// Text length at which the remaining requests of a tick are left to the next batch.
 const SPLIT_TEXT: usize = 1 << 20;
+/// The same for the text with one line per key, which a search must decompress.
+const SPLIT_EXPANDED: usize = 4 << 20;
 
 /// Tracks the `AuditRecordsLost` markers, so that a dropped batch does not take their counts with it.
 #[derive(Default)]
@@ -84,6 +86,7 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
                 taken = std::mem::take(&mut *inner.waiting.lock()).into_iter();
             }
             while lines.text().len() < SPLIT_TEXT
+                && lines.expanded_len() < SPLIT_EXPANDED
                 && let Some(tell) = taken.next()
             {
                 tell(&mut lines);
@@ -99,7 +102,10 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
                 }
                 seen = lines.text().len();
             }
-            if seen >= MAX_TEXT || inner.stopping.load(Ordering::Acquire) {
+            if seen >= MAX_TEXT
+                || lines.expanded_len() >= SPLIT_EXPANDED
+                || inner.stopping.load(Ordering::Acquire)
+            {
                 break;
             }
         }

@@ -18,6 +18,7 @@
 pub mod batch;
 mod collector;
 mod journal;
+mod key_list;
 pub mod objects;
 pub mod pages;
 pub mod record;

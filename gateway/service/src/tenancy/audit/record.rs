@@ -15,6 +15,8 @@ use minikv_model::object::dates;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::key_list;
+
 /// The maximum length of client-supplied text. It fits an object key, which has up to 1024 bytes.
 const MAX_TEXT: usize = 1024;
 /// The maximum number of denied requests from unknown callers that are recorded per batch, so that
@@ -202,10 +204,11 @@ impl Record<'_> {
     }
 
     /// Writes one line of JSON, omitting empty fields. `second`: the time without its milliseconds.
+    /// `keys`, if there are any, replace the record's own key.
     ///
     /// Serialized by hand because every write pays for it: serde takes 15,000 instructions, 4% of a
     /// PUT.
-    fn write(&self, out: &mut Vec<u8>, second: &str) {
+    fn write(&self, out: &mut Vec<u8>, second: &str, keys: &[&str]) {
         push(
             out,
             &[
@@ -233,7 +236,11 @@ impl Record<'_> {
         let first = out.len();
         let parameters = &self.request_parameters;
         field(out, ",\"bucketName\":", parameters.bucket_name);
-        field(out, ",\"key\":", parameters.key);
+        if keys.is_empty() {
+            field(out, ",\"key\":", parameters.key);
+        } else {
+            key_list::write(out, keys);
+        }
         field(out, ",\"versionId\":", parameters.version_id);
         field(out, ",\"path\":", parameters.path);
         if let Some(affected) = parameters.affected {
@@ -332,6 +339,8 @@ pub fn cut(text: &str) -> &str {
 pub struct Lines {
     text: Vec<u8>,
     records: u64,
+    /// About how much the text grows when its lists of keys are expanded.
+    repeated_bytes: usize,
     unknown: u32,
     left_out: u64,
     /// The caller of the previous record.
@@ -365,14 +374,45 @@ impl Lines {
             }
             self.unknown += 1;
         }
+        self.write(record, &[]);
+        self.records += 1;
+    }
+
+    /// Like `add` for each key, with that key in the record.
+    #[doc(hidden)]
+    pub fn add_for_keys(&mut self, record: &Record<'_>, keys: &[&str]) {
+        // Errors may be subject to `MAX_UNKNOWN`, and empty fields are omitted.
+        if keys.len() < 2
+            || record.error_code.is_some()
+            || record.request_parameters.bucket_name.is_empty()
+            || keys.contains(&"")
+        {
+            let mut record = record.clone();
+            for key in keys {
+                record.request_parameters.key = key;
+                self.add(&record);
+            }
+            return;
+        }
+        let start = self.text.len();
+        self.write(record, keys);
+        self.records += keys.len() as u64;
+        self.repeated_bytes += (keys.len() - 1) * key_list::shared_len(&self.text[start..]);
+    }
+
+    /// The approximate length of the text with one line per key.
+    pub(super) fn expanded_len(&self) -> usize {
+        self.text.len() + self.repeated_bytes
+    }
+
+    fn write(&mut self, record: &Record<'_>, keys: &[&str]) {
         let seconds = record.at_ms / 1_000;
         let known = self.second.take().filter(|(known, _)| *known == seconds);
         let (_, second) = self.second.insert(known.unwrap_or_else(|| {
             let time = dates::rfc3339(seconds * 1_000);
             (seconds, time.trim_end_matches("000Z").to_owned())
         }));
-        record.write(&mut self.text, second);
-        self.records += 1;
+        record.write(&mut self.text, second, keys);
     }
 
     /// Adds a record that reports missing records.
@@ -418,14 +458,14 @@ impl Lines {
 const VERSION: &str = "1.11";
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     #![allow(clippy::unwrap_used)]
     use http::HeaderValue;
     use minikv_model::auth::claim::claimed_key;
 
     use super::*;
 
-    fn record(key: &str) -> Record<'_> {
+    pub fn record(key: &str) -> Record<'_> {
         Record {
             at_ms: 1_795_000_000_123,
             event_source: "s3.amazonaws.com",
