@@ -111,10 +111,11 @@ def measure(cluster: Cluster, method: str, requests: list[bytes], clients: int, 
         addresses = ",".join(f"127.0.0.1:{port}" for port in cluster.ports)
         authorization = dict(cluster.protocol.metadata).get("authorization", "")
         line = [str(RELEASE / "grpcload"), addresses, method, file.name, str(clients), str(seconds), authorization, f"{shortest}-{longest}"]
-        cpu = cpu_seconds(*cluster.pids)
+        before = {pid: cpu_seconds(pid) for pid in cluster.pids}
         calls, elapsed = subprocess.check_output(line, text=True).split()
     keys = int(calls) * len(KEYS) / len(requests)
-    return f"{keys / float(elapsed):,.0f} ({(cpu_seconds(*cluster.pids) - cpu) * 1e6 / keys:.1f})"
+    costs = [(cpu_seconds(pid) - cpu) * 1e6 / keys for pid, cpu in before.items()]
+    return f"{keys / float(elapsed):,.0f} ({sum(costs):.1f} / {max(costs):.1f})"
 
 
 def row(cluster: Cluster, seconds: float, settle: float) -> list[str]:
@@ -143,7 +144,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=5, help="per measurement (default: 5)")
     parser.add_argument("--settle", type=float, default=60, metavar="SECONDS", help="time for leaders to spread (default: 60)")
     args = parser.parse_args()
-    print("Keys per second, and in parentheses the CPU time of all nodes in µs per key\n")
+    print("Keys per second, and in parentheses the CPU time in µs per key of all nodes / of the busiest node\n")
     print("| Server | PUT, 64 clients | Batch of 1,000, 4 clients | Read of 1,000, 4 clients | Idle CPU (ms/s) |\n|---|---|---|---|---|")
     for server in args.servers:
         name, _, binary = server.partition("=")
