@@ -21,6 +21,7 @@ use super::read_fence::needs_fence;
 use super::{Kv, SmallPut};
 use crate::chunk::put::abandon;
 use crate::chunk::{replicate, route};
+use crate::shard::put_queue::MAX_QUEUED_BYTES;
 use crate::txn::resolver;
 
 impl Kv {
@@ -36,7 +37,7 @@ impl Kv {
         // On a single node, an entry costs little, and concurrent ones share their fsync anyway.
         if self.inner.is_clustered
             && let NewContent::Inline(value) = &content
-            && value.len() <= self.small_value_limit()
+            && value.len() <= MAX_QUEUED_BYTES.min(self.inner.inline_bytes)
             && conditions == Conditions::default()
             && new.ttl.is_none()
             && self.preserved.is_none()

@@ -43,7 +43,7 @@ impl Kv {
         MAX_SHARED_VALUE_BYTES.min(self.inner.inline_bytes)
     }
 
-    /// Shares an entry with concurrent puts, if there are any.
+    /// Shares a round with concurrent puts, if there are any.
     pub(super) async fn put_queued(
         &self,
         bucket: &Bucket,
@@ -55,12 +55,15 @@ impl Kv {
             origin: self.origin(),
             ..route.target(bucket, &key)
         };
-        let _entry = match self
-            .router()
-            .put_queues
-            .join(&route.group, target, (&new, &value))
-        {
-            QueuedPut::Alone(entry) => Some(entry),
+        let queues = &self.router().put_queues;
+        let (_active, queued) = queues.join(&route.group, target, (&new, &value));
+        let _round = match queued {
+            QueuedPut::Alone => None,
+            QueuedPut::InRound(guard) => {
+                steps::waits(WaitStep::Commit, Some(route.group.id), guard)
+                    .await
+                    .ok()
+            }
             QueuedPut::Shared(result) => {
                 let result = steps::waits(WaitStep::Commit, Some(route.group.id), result);
                 match written(result.await) {

@@ -32,6 +32,7 @@
 
 mod admission;
 mod batch;
+mod bursts;
 mod catalog;
 mod checksum;
 mod compaction;
