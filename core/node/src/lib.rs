@@ -63,6 +63,8 @@ mod peer_keys;
 mod peer_requests;
 mod proposal_dedup;
 #[cfg(test)]
+mod put_round_tests;
+#[cfg(test)]
 mod quota_tests;
 #[cfg(test)]
 mod read_tests;

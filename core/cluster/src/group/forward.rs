@@ -43,7 +43,7 @@ use crate::replica::peers::{PeerFailure, Peers};
 /// How long a leader may take to commit and apply a command, allowing for the slowest disk of a
 /// majority.
 const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Delay between two attempts.
+/// Delay between two attempts, unless a new leader is elected.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The outcome of one attempt.
@@ -76,6 +76,7 @@ impl Group {
             let mut only_once = true;
             let mut asked = None;
             loop {
+                let known = self.known_leader();
                 // This node may drop its replica in the meantime. The command then continues
                 // through the other replicas.
                 let leader = self.leader_to_ask(peers, asked, began).await;
@@ -136,7 +137,7 @@ impl Group {
                         not_done(only_once, why)
                     });
                 }
-                clock::sleep(RETRY_DELAY).await;
+                Box::pin(self.until_new_leader(known, clock::sleep(RETRY_DELAY))).await;
             }
         })
     }

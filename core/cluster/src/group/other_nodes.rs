@@ -37,7 +37,7 @@ const BEHIND_FOR: Duration = Duration::from_secs(5);
 /// the leader. An election takes less time than this.
 const LEADER_KNOWN_WITHIN: Duration = Duration::from_millis(1_500);
 /// How often a command that is waiting for the leader's response checks whether the leader has
-/// changed.
+/// changed. A local replica reports that at once.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(300);
 /// Reads of one group that may ask a second node at the same time. Without a limit, slow responses
 /// would multiply the load that makes them slow.
@@ -275,10 +275,13 @@ impl Group {
         answer: impl Future<Output = Result<T, PeerError>>,
     ) -> Result<T, PeerError> {
         let mut answer = std::pin::pin!(answer);
+        let mut known = self.known_leader();
         loop {
-            if let Ok(answer) = clock::timeout(LEADER_CHECK_INTERVAL, &mut answer).await {
+            let waiting = clock::timeout(LEADER_CHECK_INTERVAL, &mut answer);
+            if let Some(Ok(answer)) = self.until_new_leader(known, waiting).await {
                 return answer;
             }
+            known = self.known_leader();
             let leads = match self.raft().filter(|_| !self.is_remote()) {
                 Some(raft) => raft.leader(),
                 None => self.find_leader(peers).await,
@@ -286,6 +289,23 @@ impl Group {
             if leads.is_some_and(|leads| leads != leader) {
                 return Err(PeerError::other(leader, "another node has become leader"));
             }
+        }
+    }
+
+    /// The leader according to the local replica, if there is one.
+    pub(super) fn known_leader(&self) -> Option<NodeId> {
+        self.raft()?.leader()
+    }
+
+    /// Runs `work`, unless the local replica learns of a leader other than `known` first.
+    pub(super) async fn until_new_leader<T>(
+        &self,
+        known: Option<NodeId>,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        match self.raft() {
+            Some(raft) => raft.until_new_leader(known, work).await,
+            None => Some(work.await),
         }
     }
 

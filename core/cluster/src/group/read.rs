@@ -32,9 +32,11 @@ use minikv_base::types::KvError;
 use minikv_proto::peer::{self, ask, read_at, reply};
 use minikv_storage::engine::View;
 
+use super::confirm::ReadPosition;
 use super::{Group, MemberStatus};
 use crate::raft::RaftError;
 use crate::raft::handle::RaftHandle;
+use crate::raft::held_commits::MAX_HOLD;
 use crate::replica::peers::{PeerError, Peers};
 
 /// How long a read may take to find a leader with a majority and wait for this replica to catch up.
@@ -44,7 +46,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const BEHIND_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long the leader may take to run a round and respond.
 const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How long a follower waits to apply an entry before it asks the leader for a heartbeat.
+/// How often a follower checks whether the entry that a read needs has arrived.
 const COMMIT_GRACE: Duration = Duration::from_millis(1);
 /// Delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -159,7 +161,8 @@ impl Group {
     ) -> BoxFuture<'_, Result<(), KvError>> {
         Box::pin(async move {
             let deadline = clock::now() + READ_TIMEOUT;
-            let index = match self.read_position().await {
+            let position = self.read_position().await;
+            let index = match position {
                 Some(position) => position.index,
                 None => Box::pin(self.index_of_next_round(&raft, &peers, deadline)).await?,
             };
@@ -170,7 +173,7 @@ impl Group {
             // A removed replica no longer receives the log. Other nodes are used until it learns of its
             // removal.
             let soon = pin!(raft.wait_until_applied(index, BEHIND_TIMEOUT));
-            let prompt = Box::pin(self.prompt_commit(&raft, &peers, deadline));
+            let prompt = Box::pin(self.prompt_commit(&raft, &peers, position, deadline));
             if select(soon, prompt).await.factor_first().0.is_ok() {
                 return Ok(());
             }
@@ -180,15 +183,27 @@ impl Group {
         })
     }
 
-    /// A follower learns the commit index from the leader's next append, which may be waiting for a
-    /// disk. A round of heartbeats carries it at once. Never returns.
+    /// A follower learns the commit index from the leader's next append, which may be held back or
+    /// waiting for a disk. The read's position or a round of heartbeats provides it at once. Never returns.
     async fn prompt_commit(
         &self,
         raft: &RaftHandle,
         peers: &Arc<dyn Peers>,
+        position: Option<ReadPosition>,
         deadline: Instant,
     ) -> Result<(), RaftError> {
-        clock::sleep(COMMIT_GRACE).await;
+        let began = clock::now();
+        loop {
+            if let Some(position) = position
+                && raft.learn_commit(position.term, position.index).await
+            {
+                return std::future::pending().await;
+            }
+            clock::sleep(COMMIT_GRACE).await;
+            if position.is_none() || began.elapsed() >= MAX_HOLD {
+                break;
+            }
+        }
         if raft.leader() != Some(self.replica.node)
             && let Err(error) = self.index_of_next_round(raft, peers, deadline).await
         {
@@ -284,15 +299,22 @@ struct ReadIndexClient {
 impl ReadIndexClient {
     async fn index(self, deadline: Instant) -> Result<u64, ReadIndexError> {
         loop {
-            let asked = match self.raft.leader() {
-                Some(leader) if leader == self.node => own_index(self.raft.clone()).await,
-                Some(leader) => self.ask(leader).await,
-                None => Err(ReadIndexError::NoLeader),
+            let leader = self.raft.leader();
+            let attempt = async {
+                let index = match leader {
+                    Some(leader) if leader == self.node => own_index(self.raft.clone()).await,
+                    Some(leader) => self.ask(leader).await,
+                    None => Err(ReadIndexError::NoLeader),
+                };
+                if index.is_err() && clock::now() < deadline {
+                    clock::sleep(RETRY_DELAY).await;
+                }
+                index
             };
-            match asked {
-                Ok(index) => return Ok(index),
-                Err(error) if clock::now() >= deadline => return Err(error),
-                Err(_) => clock::sleep(RETRY_DELAY).await,
+            let index = self.raft.until_new_leader(leader, attempt).await;
+            let index = index.unwrap_or(Err(ReadIndexError::NoLeader));
+            if index.is_ok() || clock::now() >= deadline {
+                return index;
             }
         }
     }

@@ -1,11 +1,15 @@
-//! Starts an election early when the leader's process is known to be gone.
+//! Starts an election early when the leader's process is known to be gone, and lets requests wait for
+//! its result.
 //!
 //! Always true: a follower ends only its own lease, and campaigns with a pre-vote. If it is mistaken,
 //! the other members still hear the leader and reject the pre-vote.
 
+use std::future::pending;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -18,7 +22,7 @@ const FIRST_DELAY: Duration = Duration::from_millis(10);
 /// Followers campaign in turn, this far apart in addition to the round trip, so that they do not split the vote.
 const TURN: Duration = Duration::from_millis(40);
 /// After this many turns of each follower, the usual election timeout applies.
-const ROUNDS: u32 = 3;
+const ROUNDS: usize = 3;
 
 impl RaftHandle {
     /// Campaigns if `gone` is this member's leader.
@@ -29,9 +33,14 @@ impl RaftHandle {
         if !vote.committed || vote.leader_id.voted_for != gone.0 {
             return;
         }
-        self.wake();
         let slowdown = &among.pace.slowdown;
-        slowdown.resume(slowdown.stretched(LEADER_LEASE + FIRST_DELAY));
+        let end_lease = || {
+            let led_at = self.led_at();
+            self.wake();
+            slowdown.resume(slowdown.stretched(LEADER_LEASE + FIRST_DELAY));
+            led_at
+        };
+        let mut led_at = end_lease();
 
         let this = NodeId(*self.raft().node_id());
         let mut voters = self.voters().pop().unwrap_or_default();
@@ -42,16 +51,52 @@ impl RaftHandle {
         // The order depends on the group, so that one node does not take over all groups.
         let turn = (position + usize::from(group.0)) % voters.len();
         let gap = slowdown.stretched(TURN) + among.pace.round_trip();
-        let mut delay = slowdown.stretched(FIRST_DELAY) + gap * turn as u32;
-        for _ in 0..ROUNDS {
-            clock::sleep(delay).await;
-            if current_vote() != vote || !among.may_campaign.load(Ordering::Acquire) {
+        clock::sleep(slowdown.stretched(FIRST_DELAY)).await;
+        for slot in 0..ROUNDS * voters.len() {
+            if current_vote() != vote {
                 return;
             }
-            if let Err(error) = self.raft().trigger().elect(true).await {
+            // A message that was still queued when the leader died renews the lease.
+            if self.led_at() != led_at {
+                led_at = end_lease();
+            }
+            if slot % voters.len() == turn
+                && among.may_campaign.load(Ordering::Acquire)
+                && let Err(error) = self.raft().trigger().elect(true).await
+            {
                 return tracing::debug!(%group, %error, "could not start an election");
             }
-            delay = gap * voters.len() as u32;
+            clock::sleep(gap).await;
+        }
+    }
+
+    /// Runs `work`, unless `leader` reports a node other than `known` first.
+    pub(crate) async fn until_new_leader<T>(
+        &self,
+        known: Option<NodeId>,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        match select(pin!(work), pin!(self.new_leader(known))).await {
+            Either::Left((result, _)) => Some(result),
+            Either::Right(_) => None,
+        }
+    }
+
+    async fn new_leader(&self, known: Option<NodeId>) {
+        let is_new = |leader: Option<u64>| leader.is_some() && leader.map(NodeId) != known;
+        // `all` changes with every entry, so it is watched only until it has caught up with `server`.
+        let (mut server, mut all) = (self.raft().server_metrics(), self.raft().metrics());
+        loop {
+            let changed = if !is_new(server.borrow_and_update().current_leader) {
+                server.changed().await
+            } else if !is_new(all.borrow_and_update().current_leader) {
+                all.changed().await
+            } else {
+                return;
+            };
+            if changed.is_err() {
+                return pending().await;
+            }
         }
     }
 }

@@ -17,7 +17,7 @@ use super::log::RaftLog;
 use super::pace::LeaderLatency;
 use super::runtime::paced;
 use super::state_machine::received_snapshot;
-use super::types::Types;
+use super::types::{Types, log_id};
 use super::wire::{
     append_in, appended_out, transfer_in, vote_in, vote_out, vote_request_in, voted_out,
 };
@@ -82,6 +82,37 @@ impl RaftHandle {
                 Ok(appended.await?)
             }
         }
+    }
+
+    /// Commits an entry that the leader of `term` has proposed and reported as committed, through the
+    /// heartbeat that this leader would send. Returns false unless this member is in that term and has
+    /// that entry.
+    pub(crate) async fn learn_commit(&self, term: u64, index: u64) -> bool {
+        let Some(among) = &self.among else {
+            return false;
+        };
+        let Some((vote, _)) = among.log.vote_and_last() else {
+            return false;
+        };
+        let id = log_id(term, index);
+        if among.log.is_committed(index) {
+            return true;
+        }
+        let follows = vote.committed
+            && vote.leader_id.term == term
+            && vote.leader_id.voted_for != *self.raft().node_id();
+        if !follows || !among.log.contains(&id) {
+            return false;
+        }
+        among.pace.note_leader_alive();
+        let heartbeat = AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(id),
+            entries: Vec::new(),
+            leader_commit: Some(id),
+        };
+        let response = self.raft().append_entries(heartbeat).await;
+        response.is_ok_and(|response| response.is_success())
     }
 
     /// How long fsyncs take here.

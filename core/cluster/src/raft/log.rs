@@ -46,6 +46,8 @@ pub struct RaftLog {
     /// its last reference.
     replica: Weak<Replica>,
     term_starts: Arc<TermStarts>,
+    /// In a cluster, the entries of all groups arrive in bursts, which should share an fsync.
+    pub(super) expects_bursts: bool,
 }
 
 impl RaftLog {
@@ -55,6 +57,7 @@ impl RaftLog {
             group: replica.id,
             replica: Arc::downgrade(replica),
             term_starts: Arc::default(),
+            expects_bursts: false,
         }
     }
 
@@ -91,6 +94,17 @@ impl RaftLog {
         // openraft waits for a vote's fsync before it does anything else.
         let voted = self.log().log_state(self.group).vote == Some(encode_vote(vote));
         voted && entry.is_none_or(|entry| self.is_durable(to_log_id(entry)))
+    }
+
+    /// Whether this entry is in the log, even if it is only queued.
+    pub(super) fn contains(&self, id: &RaftLogId) -> bool {
+        self.log().entry_id(self.group, id.index) == Some(to_log_id(id))
+    }
+
+    pub(super) fn is_committed(&self, index: u64) -> bool {
+        self.log()
+            .committed(self.group)
+            .is_some_and(|id| id.index >= index)
     }
 
     fn is_durable(&self, id: LogId) -> bool {
@@ -283,6 +297,9 @@ impl RaftLogStorage<Types> for RaftLog {
         let ack = Box::new(move |settled: Result<(), LogError>| {
             callback.io_completed(settled.map_err(failed));
         });
+        if self.expects_bursts {
+            self.log().collect_entries();
+        }
         self.log().append(self.group, entries, ack).map_err(failed)
     }
 

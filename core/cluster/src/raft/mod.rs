@@ -17,6 +17,7 @@ mod disk_space;
 mod error;
 mod failover;
 pub mod handle;
+pub(crate) mod held_commits;
 mod incoming;
 pub mod log;
 pub(crate) mod network;

@@ -16,19 +16,21 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
+use futures::stream::{BoxStream, Stream};
 use minikv_base::env::task;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_proto::peer::{ask, reply};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::impls::BasicNode;
-use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::disk_space::MemberDiskSpace;
+use super::held_commits::merge_commits;
 use super::log::RaftLog;
 use super::pace::Pace;
 use super::reversion::Acknowledgements;
@@ -44,6 +46,8 @@ use crate::replica::peers::{PeerError, Peers};
 pub(super) const APPEND_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long to wait for this node's own fsync of entries that a follower has acknowledged.
 const OWN_FSYNC_TIMEOUT: Duration = Duration::from_millis(1_000);
+
+type Responses<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
 
 pub(super) struct RaftNetwork {
     pub group: GroupId,
@@ -148,6 +152,18 @@ impl RaftNetworkV2<Types> for Connection {
             self.log.wait_until_durable(last, OWN_FSYNC_TIMEOUT).await;
         }
         Ok(appended)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<Responses<'s>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        let appends = merge_commits(input);
+        stream_append_sequential(self, appends, option)
     }
 
     async fn vote(
