@@ -46,7 +46,7 @@ pub(super) async fn run(host: Arc<GroupHost>) {
         host.router.jobs.register("peer-keys"),
     );
     loop {
-        clock::sleep(clock::until_tick(INTERVAL)).await;
+        clock::next_poll(INTERVAL).await;
         let mut by_node = cache.saved_keys().read().clone();
         cache.with(|known| {
             let with_key = known

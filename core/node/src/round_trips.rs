@@ -21,11 +21,7 @@ pub(crate) fn is_sample(what: &ask::What) -> bool {
     use ask::What;
     match what {
         What::Append(append) => append.entries.is_empty(),
-        What::Boot(_)
-        | What::Greet(_)
-        | What::Heartbeat(_)
-        | What::PreVote(_)
-        | What::ReadTerms(_) => true,
+        What::Boot(_) | What::Greet(_) | What::PreVote(_) | What::ReadTerms(_) => true,
         _ => false,
     }
 }

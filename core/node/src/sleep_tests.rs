@@ -1,12 +1,16 @@
 //! Idle groups, the replacement of their leaders, and distant nodes. Times are simulated.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_base::types::{Bucket, Conditions, NewContent, NewVersion};
-use minikv_sim::{NetworkConditions, Poller, run};
+use minikv_proto::peer::{self, ask, message::Content, reply};
+use minikv_sim::{Delivery, NetworkConditions, Poller, run};
+use parking_lot::Mutex;
+use prost::Message;
 
 use super::cluster_tests::Nodes;
 use super::tests::{get, keys, make_bucket, new, put};
@@ -147,6 +151,73 @@ fn refused_connection_starts_an_election_at_once() {
             assert!(took < Duration::from_millis(300), "{took:?}");
         });
     }
+}
+
+/// The refusal cannot fail these requests, because they are sent after it.
+#[test]
+fn requests_to_a_dead_leader_continue_as_soon_as_it_is_replaced() {
+    run(9, async {
+        let (nodes, bucket) = asleep(9).await;
+        nodes.net.refuse(1);
+        cut_from_1(&nodes);
+        cut_to_1(&nodes);
+        clock::sleep(Duration::from_millis(1)).await;
+        requests_end_with_the_election(&nodes, &bucket).await;
+    });
+}
+
+#[test]
+fn requests_to_a_silent_leader_continue_as_soon_as_it_is_replaced() {
+    run(10, async {
+        let (nodes, bucket) = asleep(10).await;
+        cut_from_1(&nodes);
+        cut_to_1(&nodes);
+        clock::sleep(SECOND / 2).await;
+        requests_end_with_the_election(&nodes, &bucket).await;
+    });
+}
+
+async fn requests_end_with_the_election(nodes: &Nodes, bucket: &Bucket) {
+    let (kv, began) = (nodes.node(2).kv(), clock::now());
+    let write = put(&kv, bucket, "key", "new".into());
+    let (election, _, read) = futures::join!(failover(nodes), write, kv.bucket("b"));
+    read.unwrap();
+    let late = began.elapsed() - election;
+    assert!(late < Duration::from_millis(60), "{late:?}");
+}
+
+#[test]
+fn response_to_a_heartbeat_is_sent_with_the_next_heartbeat() {
+    run(11, async {
+        let (nodes, _) = asleep(11).await;
+        nodes.lead(GroupId(1), 2).await;
+        clock::sleep(3 * SECOND).await;
+        let times = Arc::new(Mutex::new((Vec::new(), Vec::new())));
+        let recorded = times.clone();
+        nodes.net.tap(move |sent| {
+            match peer::Message::decode(sent.message.clone()).unwrap().content {
+                _ if (sent.from, sent.to) != (2, 1) => {}
+                Some(Content::Ask(peer::Ask {
+                    what: Some(ask::What::Heartbeat(_)),
+                    ..
+                })) => recorded.lock().0.push(clock::now()),
+                Some(Content::Reply(peer::Reply {
+                    what: Some(reply::What::Sleeping(_)),
+                })) => recorded.lock().1.push(clock::now()),
+                _ => {}
+            }
+            Delivery::Normal
+        });
+        clock::sleep(5 * clock::LIVENESS_TICK).await;
+        let (heartbeats, responses) = times.lock().clone();
+        assert_eq!((heartbeats.len(), sleeping(&nodes)), (5, 9));
+        assert_eq!(responses, heartbeats);
+
+        // The same bound as with immediate responses: a tick and the response timeout.
+        nodes.net.cut(2, 1);
+        clock::sleep(Duration::from_millis(535)).await;
+        assert!(!nodes.raft(1, GroupId(0)).is_asleep());
+    });
 }
 
 #[test]

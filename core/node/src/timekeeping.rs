@@ -115,12 +115,7 @@ async fn keep_judging(host: Arc<GroupHost>) {
             reported = problem;
         }
         let is_eager = node_clock.trusted_ms().is_none() && node_clock.untrusted_for() < EAGER_FOR;
-        clock::sleep(clock::until_tick(if is_eager {
-            EAGER_INTERVAL
-        } else {
-            INTERVAL
-        }))
-        .await;
+        clock::next_poll(if is_eager { EAGER_INTERVAL } else { INTERVAL }).await;
     }
 }
 
@@ -243,7 +238,7 @@ async fn keep_saving(host: Arc<GroupHost>, mut saved: SavedTime) {
         } else if job.report(FILE.write(&host, &current).await).is_some() {
             saved = current;
         }
-        clock::sleep(clock::until_tick(INTERVAL)).await;
+        clock::next_poll(INTERVAL).await;
     }
 }
 

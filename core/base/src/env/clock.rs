@@ -196,6 +196,21 @@ pub fn until_tick(interval: Duration) -> Duration {
     interval - Duration::from_nanos(past as u64)
 }
 
+/// Sleeps for at most about `interval`, until a time at which other polls wake up too: the interval is
+/// rounded to `LIVENESS_TICK` times a power of two. Polls that query another node then share a message.
+pub fn next_poll(interval: Duration) -> Sleep {
+    sleep(until_tick(poll_interval(interval)))
+}
+
+/// At most an eighth longer than `interval`.
+fn poll_interval(interval: Duration) -> Duration {
+    let ticks = u32::try_from(interval.as_millis() * 9 / 8 / LIVENESS_TICK.as_millis());
+    match ticks.ok().and_then(u32::checked_ilog2) {
+        Some(power) => LIVENESS_TICK * (1 << power),
+        None => interval,
+    }
+}
+
 pub fn sleep_until(deadline: Instant) -> Sleep {
     sleep(deadline - now())
 }

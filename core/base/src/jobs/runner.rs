@@ -33,6 +33,7 @@ pub enum JobProgress {
 /// When a job runs. Its first step runs one interval after it was spawned.
 pub struct Schedule {
     interval: Duration,
+    is_poll: bool,
     is_urgent: Option<Box<dyn Fn() -> bool + Send + Sync>>,
     wake: Option<Arc<Notify>>,
 }
@@ -41,8 +42,18 @@ impl Schedule {
     pub fn every(interval: Duration) -> Schedule {
         Schedule {
             interval,
+            is_poll: false,
             is_urgent: None,
             wake: None,
+        }
+    }
+
+    /// For a frequent check whose exact times do not matter. See `clock::next_poll`.
+    #[doc(hidden)]
+    pub fn polling(interval: Duration) -> Schedule {
+        Schedule {
+            is_poll: true,
+            ..Schedule::every(interval)
         }
     }
 
@@ -70,6 +81,9 @@ impl Schedule {
     }
 
     async fn sleep(&self, mut left: Duration) {
+        if self.is_poll {
+            return clock::next_poll(left).await;
+        }
         let Some(is_urgent) = &self.is_urgent else {
             return clock::sleep(left).await;
         };

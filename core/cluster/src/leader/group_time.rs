@@ -47,7 +47,7 @@ pub async fn run(router: Arc<Router>, job: Job) {
             }
         }
         job.report(result);
-        clock::sleep(clock::until_tick(INTERVAL)).await;
+        clock::next_poll(INTERVAL).await;
     }
 }
 

@@ -7,10 +7,11 @@
 //! Elsewhere: when a member may sleep (`raft::sleep`).
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{Either, join_all, select};
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_proto::peer::{self, ask, reply};
@@ -20,8 +21,8 @@ use crate::raft::handle::RaftHandle;
 use crate::raft::sleep::IdleLeader;
 use crate::replica::peers::Peers;
 
-/// With the timeout, this is less than the lease. After a lost heartbeat, the leader wakes before a
-/// follower would campaign.
+/// With the timeout, this is less than the lease. After a lost heartbeat, the next one arrives before
+/// the lease ends.
 const INTERVAL: Duration = clock::LIVENESS_TICK;
 /// In addition to the round trip.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -85,11 +86,19 @@ async fn send_to(peers: &dyn Peers, node: NodeId, groups: &[&IdleGroup]) -> Vec<
         groups: idle.collect(),
     });
     let timeout = RESPONSE_TIMEOUT + peers.round_trip(node).unwrap_or_default();
-    let sleeping = match peers
-        .ask(node, GroupId::DIRECTORY, heartbeat, timeout)
-        .await
-    {
-        Ok(reply::What::Sleeping(sleeping)) => sleeping.groups,
+    let ask = |timeout| peers.ask(node, GroupId::DIRECTORY, heartbeat, timeout);
+    let response = if groups.iter().all(|group| group.raft.is_asleep()) {
+        // The node may keep its response until it sends its own heartbeat.
+        let silence = pin!(silence(peers, node, timeout));
+        match select(ask(INTERVAL + timeout), silence).await {
+            Either::Left((response, _)) => response.ok(),
+            Either::Right(_) => None,
+        }
+    } else {
+        ask(timeout).await.ok()
+    };
+    let sleeping = match response {
+        Some(reply::What::Sleeping(sleeping)) => sleeping.groups,
         _ => Vec::new(),
     };
     let awake = groups
@@ -101,4 +110,16 @@ async fn send_to(peers: &dyn Peers, node: NodeId, groups: &[&IdleGroup]) -> Vec<
             group.id
         })
         .collect()
+}
+
+/// Resolves when the message that `node` sends in every interval is `timeout` late.
+async fn silence(peers: &dyn Peers, node: NodeId, timeout: Duration) {
+    let left =
+        || (INTERVAL + timeout).saturating_sub(peers.since_last_contact(node).unwrap_or_default());
+    // If this node was paused, the other one has had no reason to send anything.
+    let mut wait = left().max(timeout);
+    while !wait.is_zero() {
+        clock::sleep(wait).await;
+        wait = left();
+    }
 }

@@ -117,7 +117,7 @@ pub async fn run(
         }
         if matches!(round, Ok(false)) {
             wait_while_idle(&group, &cluster_cache).await;
-            clock::sleep(clock::until_tick(CHECK_INTERVAL)).await;
+            clock::next_poll(CHECK_INTERVAL).await;
         } else {
             clock::sleep(CHANGE_INTERVAL).await;
         }

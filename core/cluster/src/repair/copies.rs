@@ -92,7 +92,7 @@ pub async fn run(group: Arc<Group>, jobs: Jobs) {
             if !has_failed && !has_work_left {
                 activity.await;
             }
-            clock::sleep(clock::until_tick(CHECK_INTERVAL)).await;
+            clock::next_poll(CHECK_INTERVAL).await;
         };
         select(pin!(queue.changed()), pin!(next_round)).await;
     }

@@ -155,7 +155,7 @@ pub async fn run(group: Arc<Group>, jobs: Jobs) {
     let job = jobs.register_for("replica-repair", group.id);
     let mut warned_at = None;
     loop {
-        clock::sleep(clock::until_tick(CHECK_INTERVAL)).await;
+        clock::next_poll(CHECK_INTERVAL).await;
         let changed = group.next_state_change();
         let Some(fault) = fault_of(&group) else {
             warned_at = None;

@@ -107,7 +107,7 @@ impl FoundDrives {
                 node.drives()
                     .enable_direct_writes(service, node.direct_threshold());
                 let schedule =
-                    Schedule::every(MONITOR_INTERVAL).woken_by(manager.wake_monitor.clone());
+                    Schedule::polling(MONITOR_INTERVAL).woken_by(manager.wake_monitor.clone());
                 manager.spawn("drive-monitor", schedule, |manager| {
                     Box::pin(manager.monitor())
                 });

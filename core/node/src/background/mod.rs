@@ -51,17 +51,17 @@ pub(super) fn start(node: &Arc<Node>) {
     node.keep(task::spawn(file_check::run(Arc::downgrade(node), job)));
 
     let limits = &node.options.limits;
-    let schedule = Schedule::every(segment_repair::INTERVAL);
+    let schedule = Schedule::polling(segment_repair::INTERVAL);
     spawn(node, "segment-repair", schedule, |node| async move {
         node.repair_lost_segments()
             .await
             .map(|()| JobProgress::Idle)
     });
-    let schedule = Schedule::every(FORGET_INTERVAL);
+    let schedule = Schedule::polling(FORGET_INTERVAL);
     spawn(node, "forget-locations", schedule, |node| async move {
         node.forget_due().map(|()| JobProgress::Idle)
     });
-    let schedule = Schedule::every(TWIN_REPAIR_INTERVAL);
+    let schedule = Schedule::polling(TWIN_REPAIR_INTERVAL);
     spawn(node, "mirror-repair", schedule, |node| async move {
         node.repair_from_twins().await.map(|()| JobProgress::Idle)
     });
@@ -75,7 +75,7 @@ pub(super) fn start(node: &Arc<Node>) {
     spawn(node, "sweep", schedule, |node| async move {
         sweep::round(&node.router, &node.sweep_limits()).await
     });
-    let schedule = Schedule::every(key_index::INTERVAL);
+    let schedule = Schedule::polling(key_index::INTERVAL);
     spawn(node, "key-index", schedule, |node| async move {
         key_index::round(&node.router).await
     });

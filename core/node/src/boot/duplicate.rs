@@ -82,7 +82,7 @@ pub(crate) async fn check_at_start(
 pub(crate) async fn watch(inner: Arc<Inner>, net: Arc<dyn Net>) {
     let boots = &inner.boots;
     while boots.exclusion().is_none() {
-        clock::sleep(clock::until_tick(WATCH_INTERVAL)).await;
+        clock::next_poll(WATCH_INTERVAL).await;
         if boots.was_confirmed_within(ISOLATED_AFTER) {
             continue;
         }

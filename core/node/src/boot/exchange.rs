@@ -510,7 +510,7 @@ impl BootExchange {
             match known {
                 Ok(None) => {
                     was_confirmed = true;
-                    clock::sleep(self.repeat_interval()).await;
+                    clock::next_poll(self.repeat_interval()).await;
                 }
                 // The next request states that this node's current boot came after `known`.
                 Ok(Some(known)) if after != Some(known) => after = Some(known),

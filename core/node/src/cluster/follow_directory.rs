@@ -52,7 +52,7 @@ pub(crate) async fn run(
         )
         .await;
         round += 1;
-        clock::sleep(clock::until_tick(INTERVAL)).await;
+        clock::next_poll(INTERVAL).await;
     }
 }
 

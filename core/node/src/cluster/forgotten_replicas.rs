@@ -35,7 +35,7 @@ pub(crate) async fn run(host: Arc<GroupHost>, transport: Arc<Transport>) {
     // The first floor of this run for each group. A busy group's latest one might never be reached.
     let floors = Mutex::new(BTreeMap::new());
     while transport.boots().exclusion().is_none() {
-        clock::sleep(clock::until_tick(INTERVAL)).await;
+        clock::next_poll(INTERVAL).await;
         let restored = incomplete(&host)
             .into_iter()
             .map(|(id, nodes)| restore(&host, &transport, &floors, id, nodes));

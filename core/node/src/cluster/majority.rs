@@ -64,7 +64,7 @@ impl Majority {
                 }
                 Ok(Err(error)) => job.failed(error),
             }
-            clock::sleep(interval).await;
+            clock::next_poll(interval).await;
         }
     }
 

@@ -59,7 +59,7 @@ struct Surveys {
 pub(crate) async fn run(host: Arc<GroupHost>, job: Job) {
     let mut surveys = Surveys::default();
     loop {
-        clock::sleep(clock::until_tick(CHECK_INTERVAL)).await;
+        clock::next_poll(CHECK_INTERVAL).await;
         let directory = host.router.groups.find(GroupId::DIRECTORY);
         if !directory.is_some_and(|directory| directory.leads()) {
             surveys = Surveys::default();

@@ -15,9 +15,9 @@ use minikv_proto::peer::{self, ask, message::Content, reply};
 use minikv_state::cluster_version::ClusterVersion;
 use tokio::sync::oneshot;
 
-use super::Inner;
 use super::window::Transfer;
 use super::wire::{Request, Response};
+use super::{Inner, REFUSED};
 use crate::peer_requests::NOT_CONFIRMED;
 use crate::round_trips;
 
@@ -26,6 +26,9 @@ const TIMED_OUT: &str = "no response in time";
 const BUSY_DELAY: Duration = Duration::from_millis(100);
 /// The peer works on a transfer for this many timeouts, because the timeout can start again.
 const TRANSFER_PATIENCE: u32 = 4;
+
+/// After a refused connection, a third node may offer to relay messages to the dead process for this long.
+const REFUSED_FOR: Duration = Duration::from_millis(300);
 
 /// The client through which groups send requests to their peers.
 pub(super) struct TransportPeers(pub(super) Arc<Inner>);
@@ -92,6 +95,12 @@ impl Peers for TransportPeers {
             {
                 return Err(PeerError::other(to, NOT_CONFIRMED));
             }
+            if seeks_leader(&what) && inner.has_just_died(to) {
+                return Err(PeerError::other(to, REFUSED));
+            }
+            if matches!(what, ask::What::Heartbeat(_)) {
+                inner.before_heartbeat(to);
+            }
             let sample_start = round_trips::is_sample(&what).then(clock::now);
             let response = inner.call(to, group, Request::Peer(what), timeout).await?;
             if let Some(start) = sample_start {
@@ -138,7 +147,23 @@ impl<T> Drop for AbortOnDrop<T> {
     }
 }
 
+/// Whether a client waits for this request, and can turn to another node.
+fn seeks_leader(what: &ask::What) -> bool {
+    use ask::What::{Propose, ReadIndex, ReadTerms, Rows, Touch};
+    matches!(
+        what,
+        Propose(_) | ReadIndex(_) | ReadTerms(_) | Rows(_) | Touch(_)
+    )
+}
+
 impl Inner {
+    fn has_just_died(&self, node: NodeId) -> bool {
+        let refused_at = self.refused_at.lock().get(&node).copied();
+        refused_at.is_some_and(|at| {
+            at.elapsed() < REFUSED_FOR && self.last_contact.lock().get(&node) <= Some(&at)
+        })
+    }
+
     async fn call(
         self: &Arc<Self>,
         to: NodeId,

@@ -8,7 +8,7 @@ use minikv_base::env::net::TrafficClass;
 use minikv_base::env::task;
 use minikv_base::ids::NodeId;
 use minikv_cluster::replica::peers::PeerFailure;
-use minikv_proto::peer::{self, message::Content};
+use minikv_proto::peer::{self, ask, message::Content, reply};
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -75,6 +75,10 @@ impl Inner {
         } = question;
         let lane = request.as_ref().map_or(TrafficClass::Log, Request::lane);
         let is_read_only = request.as_ref().is_some_and(Request::is_read_only);
+        let idle_groups = match &request {
+            Some(Request::Peer(ask::What::Heartbeat(heartbeat))) => heartbeat.groups.len(),
+            _ => 0,
+        };
         let handler = async {
             match request {
                 Some(Request::Peer(what)) => {
@@ -97,8 +101,17 @@ impl Inner {
             handler.await
         };
         let (what, envelope) = response.into_wire();
+        let confirms_all =
+            matches!(&what, Some(reply::What::Sleeping(it)) if it.groups.len() == idle_groups);
         let mut message = self.message(number, boot);
         message.content = Some(Content::Reply(peer::Reply { what }));
+        if confirms_all
+            && self
+                .send_with_heartbeat(from, message.encode_to_vec().into(), deadline)
+                .await
+        {
+            return;
+        }
         let sent = clock::timeout_at(
             deadline,
             self.send(from, lane, &mut message, envelope.as_deref(), deadline),

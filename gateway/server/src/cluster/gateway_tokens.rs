@@ -137,7 +137,7 @@ pub async fn follow(node: Weak<Node>, job: Job) {
             Err(error) => job.failed(JobError::transient(error)),
         }
         drop(node);
-        tokio::time::sleep(pause).await;
+        minikv_base::env::clock::next_poll(pause).await;
     }
 }
 

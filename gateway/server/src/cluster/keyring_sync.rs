@@ -220,7 +220,7 @@ pub(crate) async fn follow_in(
     let job = kv.jobs().register("key-ring");
     let mut stored = used.stored();
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        minikv_base::env::clock::next_poll(CHECK_INTERVAL).await;
         match synchronize(&kv, data_dir.as_ref(), &kms).await {
             Ok(Synchronized { ring, postponed }) => {
                 stored = ring;

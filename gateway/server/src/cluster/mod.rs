@@ -179,7 +179,7 @@ impl ClusterNode {
 /// time was corrected. Returns the trusted time, or `None` if the node has stopped.
 async fn renewal_due(node: &Weak<Node>, issued: u64) -> Option<u64> {
     loop {
-        clock::sleep(clock::until_tick(RENEWAL_CHECK_INTERVAL)).await;
+        clock::next_poll(RENEWAL_CHECK_INTERVAL).await;
         if let Ok(now) = join_handler::trusted_now(&*node.upgrade()?)
             && (renew::is_from_the_future(issued, now) || now >= issued + RENEWAL.as_secs())
         {

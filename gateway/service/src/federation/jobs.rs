@@ -46,7 +46,7 @@ impl Federation {
         );
         self.kv.jobs().spawn(
             "ldap-sync",
-            Schedule::every(SUPERVISE_INTERVAL),
+            Schedule::polling(SUPERVISE_INTERVAL),
             move || {
                 let (this, tasks) = (this.clone(), tasks.clone());
                 async move {

@@ -89,7 +89,7 @@ async fn refresh(kv: &Kv, rates: &Rates) -> Result<(), KvError> {
 pub fn follow_rate_limits(ctx: &OpContext, kv: &Kv) {
     let start = Arc::new(Notify::new());
     start.notify_one();
-    let schedule = Schedule::every(REFRESH_INTERVAL).woken_by(start);
+    let schedule = Schedule::polling(REFRESH_INTERVAL).woken_by(start);
     let shared = (kv.clone(), ctx.rates.clone());
     kv.jobs().spawn("rate-limits", schedule, move || {
         let (kv, rates) = shared.clone();

@@ -361,7 +361,7 @@ impl Dispatcher {
             longest = longest.min(SAVE_INTERVAL.saturating_sub(self.saved_at.elapsed()));
         }
         match &mut self.notifier {
-            None => _ = clock::timeout(LOOK_INTERVAL, wake.notified()).await,
+            None => _ = select(pin!(wake.notified()), pin!(clock::next_poll(LOOK_INTERVAL))).await,
             Some(_) if self.has_changes => task::yield_now().await,
             Some(notifier) => {
                 let (notifier, woken) = (pin!(notifier.wait()), pin!(wake.notified()));
