@@ -8,7 +8,7 @@ use minikv_base::env::clock;
 use minikv_server::cluster::initial::{NodeReport, PeerProbe, ProbeError};
 
 use super::cluster::status;
-use super::cluster_status::{is_drained, no_quorum, node_notes};
+use super::cluster_status::{is_drained, node_notes};
 use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::output::{Output, note, visible};
@@ -22,38 +22,42 @@ pub(super) async fn wait_until_drained(
     id: u64,
     output: Output,
 ) -> Result<(), Failure> {
-    let (mut shown, mut without_quorum) = (Vec::new(), 0);
-    while without_quorum < MAX_TRIES {
-        let status = status(target).await?;
-        if status.quorum {
-            without_quorum = 0;
-            let node = status.nodes.iter().find(|node| node.id == id);
-            let Some(node) = node.filter(|node| node.state == "draining") else {
-                return Err(Failure::new(
-                    Exit::Precondition,
-                    format!("node {id} is no longer draining"),
-                ));
-            };
-            if is_drained(node, &status) {
-                return Ok(());
-            }
-            let mut notes = node_notes(node, &status);
-            if node.groups.is_empty() {
-                notes.extend(status.waiting.iter().cloned());
-            }
-            if notes != shown && !output.json {
-                note(format!(
-                    "draining node {id}: {}",
-                    visible(&notes.join("; "))
-                ));
-            }
-            shown = notes;
-        } else {
-            without_quorum += 1;
-        }
+    let (mut shown, mut failures) = (Vec::new(), 0);
+    while failures < MAX_TRIES {
         clock::sleep(INTERVAL).await;
+        let status = match status(target).await {
+            Ok(status) if status.quorum => status,
+            Err(failure) if failure.exit != Exit::Unavailable => return Err(failure),
+            _ => {
+                failures += 1;
+                continue;
+            }
+        };
+        failures = 0;
+        let node = status.nodes.iter().find(|node| node.id == id);
+        let Some(node) = node.filter(|node| node.state == "draining") else {
+            let what = format!("node {id} is no longer draining");
+            return Err(Failure::new(Exit::Precondition, what));
+        };
+        if is_drained(node, &status) {
+            return Ok(());
+        }
+        let mut notes = node_notes(node, &status);
+        if node.groups.is_empty() {
+            notes.extend(status.waiting.iter().cloned());
+        }
+        if notes != shown && !output.json {
+            note(format!(
+                "draining node {id}: {}",
+                visible(&notes.join("; "))
+            ));
+        }
+        shown = notes;
     }
-    Err(no_quorum())
+    let what =
+        format!("the cluster is unavailable; the drain of node {id} resumes when it is back");
+    Err(Failure::new(Exit::Unavailable, what)
+        .fix("see `minikv cluster status`, and repeat this command"))
 }
 
 #[derive(Args, Debug)]
@@ -96,7 +100,7 @@ pub(super) async fn check_removed(args: CheckRemovedArgs, output: Output) -> Res
         "lowering `replicas` would stop members of the cluster: {}",
         pods.join(", ")
     );
-    Err(Failure::new(Exit::Precondition, what).fix(fix + "\nIf this is a rollback, cancel it first with `helm rollback RELEASE`, without a revision"))
+    Err(Failure::new(Exit::Precondition, what).fix(fix + "\nIf this is a rollback, cancel it first: kubectl delete secret -l owner=helm,name=RELEASE,status=pending-rollback"))
 }
 
 /// Asks as a new node does, which needs no CA.

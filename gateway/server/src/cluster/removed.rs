@@ -7,7 +7,7 @@
 //! Always true:
 //! * nothing is erased outside a pod, or by the pod that ran as the removed node;
 //! * nothing is erased unless a member of the same cluster proves the removal with the root
-//!   credentials, and every group has a complete replica elsewhere;
+//!   credentials. Its status, which has no such proof, must also show a complete replica of every group;
 //! * drives that still have fragments are kept, for the new node to take over;
 //! * the next start completes an interrupted erasure.
 
@@ -173,6 +173,9 @@ async fn erase(
             .present_nodes()
             .any(|one| one.id == id && one.is_up())
     };
+    if !status.quorum || status.groups.is_empty() {
+        return Err(ReuseError::Incomplete(0));
+    }
     for group in &status.groups {
         if !is_complete_without(group, node.node, is_up) || list.missing_groups.contains(&group.id)
         {
@@ -183,6 +186,7 @@ async fn erase(
         node = node.node,
         "erasing the volumes of a removed node, to join as a new one"
     );
+    // The drives of a removed node are listed for as long as a pack refers to them.
     let mut drives = list.drives.iter().filter(|drive| drive.node == node.node);
     if drives.all(|drive| drive.fragments == 0) {
         for path in &loaded.drives.paths {

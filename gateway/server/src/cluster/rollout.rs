@@ -44,7 +44,10 @@ pub(crate) async fn hold_until_replicated(probes: &Probes) {
         match node.overview().await {
             Ok(overview) => {
                 let groups = &overview.groups;
-                is_growing |= depends_on_one_node(groups, node.id());
+                if !is_growing && depends_on_one_node(groups, node.id()) {
+                    is_growing = true;
+                    tracing::info!("/readyz?rollout fails until the data has three replicas");
+                }
                 let is_replicated =
                     |group: &GroupOverview| group.settled && voters(group).len() >= MIN_REPLICAS;
                 if !is_growing || groups.iter().all(is_replicated) {
