@@ -21,7 +21,7 @@ from .node import HOUR, Node
 
 IN_ACCESS, IN_MODIFY, IN_MOVED_TO, IN_CREATE, IN_DELETE = 0x1, 0x2, 0x80, 0x100, 0x200
 SPIN_DOWN_SECONDS = 600
-MONITORED = ["/metrics", "/readyz", *(f"/admin/v1/{topic}" for topic in ("status", "erasure", "drives", "usage"))]
+MONITORED = ["/metrics", "/readyz", *(f"/admin/v1/{topic}" for topic in ("status", "summary", "erasure", "drives", "usage"))]
 
 
 @dataclass

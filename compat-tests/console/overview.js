@@ -12,9 +12,15 @@ await s3("PUT", "small");
 await s3("PUT", "small/a", "x".repeat(950));
 
 // The disk of the machine that runs the test may be nearly full.
-let freeGiB = 60;
+const freeGiB = 60;
 await page.route("**/admin/v1/status", async (route) => {
   await route.fulfill({ json: { ...(await admin("GET", "/admin/v1/status")), disk: { capacity_bytes: 100 * 2 ** 30, free_bytes: freeGiB * 2 ** 30 } } });
+});
+
+let health = { state: "healthy", text: "The server is online and healthy.", problems: [] };
+await page.route("**/admin/v1/summary*", async (route) => {
+  const summary = await admin("GET", "/admin/v1/summary");
+  await route.fulfill({ json: { ...summary, health, space: { ...summary.space, free_bytes: freeGiB * 2 ** 30 } } });
 });
 
 await test('"24 hours" spans 24 hours on a new server', async () => {
@@ -28,6 +34,7 @@ await test('"24 hours" spans 24 hours on a new server', async () => {
 await test("the overview is the start page, and shows health, disk usage, requests, latency and errors", async () => {
   await visit("");
   await sees("The server is online and healthy.");
+  for (const text of [/usable; .* used by 1 object$/, "Nothing (one copy of the data)", "None recorded"]) await sees(text, region("Summary"));
   await sees("40.0 GiB of 100 GiB used");
   await sees("A trend needs one day");
   await sees(/^3 total$/, figure("Errors per second"));
@@ -49,15 +56,23 @@ await test("the capacity trend says how long the free space lasts", async () => 
 });
 
 await test("a nearly full quota and disk, and a report that fails, need attention", async () => {
-  freeGiB = 5;
+  health = { state: "warning", text: "1 problem needs attention.", problems: [{ topic: "space", severity: "warning", what: "the disk is 95% full", fix: null }] };
   await admin("PUT", "/admin/v1/quotas/buckets/small?bytes=1000");
-  await page.route("**/v1/targets", (route) => route.abort());
+  await page.route("**/v1/replication", (route) => route.abort());
   await visit("overview");
-  for (const text of ["3 problems need attention", 'Bucket "small" has used 95%', "Fix: Raise the quota", "is 95% full", "targets report could not be loaded"]) await sees(text);
+  for (const text of ["1 problem needs attention", 'Bucket "small" has used 95%', "Fix: Raise the quota", "is 95% full", "replication report could not be loaded"]) await sees(text);
   await checkScreen("attention");
   await press(page.getByRole("link", { name: "Open Usage" }));
   await sees("Usage history");
   await page.unrouteAll({ behavior: "wait" });
+});
+
+await test("the Cluster page does not call six drives one copy", async () => {
+  const server = await startServer("six-drives", ["--drives", `${scratch}/six-{1...6}`]);
+  await signIn(page, (await rootClient(server)).root, server.address);
+  await page.goto(`${server.address}/#/cluster`);
+  await sees("erasure coding 4+2");
+  assert.doesNotMatch(await page.locator("main").innerText(), /one copy of the data/);
 });
 
 await test("an offline node is reported once with its fix, and its replicas are not shown as healthy", async () => {
@@ -83,7 +98,7 @@ await test("an offline node is reported once with its fix, and its replicas are 
   await sees("1 of 3 nodes is offline, but the cluster is still available.");
   await sees("--replace 3");
   const findings = region("Needs attention").getByRole("listitem");
-  await sees(/Node 3 .* is offline\. .*(5\.0 MiB of objects are degraded|figures are incomplete)/, findings);
+  await sees(/Node 3 .* is offline; .*(5\.0 MiB of objects are degraded|figures are incomplete)/, findings);
   assert.equal(await findings.filter({ hasText: /node 3.* (offline|responding)|degraded|new packs|incomplete/i }).count(), 1);
   await checkScreen("outage");
   await press(page.getByRole("link", { name: "Open Cluster" }).first());

@@ -70,6 +70,51 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lost audit records"
           description: "The records were dropped because writes to the store failed for too long. Run `minikv audit verify` to see the gap."
+  # Every node reports these for the whole store.
+  - name: minikv-store
+    rules:
+      - alert: MinikvNodeDown
+        expr: max by (job) (minikv_store_nodes_down) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Nodes that are down: {{ $value }}"
+          description: "They are stopped, frozen, unreachable or not scheduled. `minikv status` lists them, and shows what else may fail."
+      - alert: MinikvUnavailable
+        expr: max by (job) (minikv_store_available) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Some or all data is unavailable"
+          description: "Run `minikv status` to see why."
+      - alert: MinikvNeedsAttention
+        expr: max by (job) (minikv_store_healthy) == 0
+        for: 1h
+        labels: { severity: info }
+        annotations:
+          summary: "The store has had a problem for an hour"
+          description: "`minikv status` lists the problems and their fixes."
+      - alert: MinikvNearlyFull
+        expr: min by (job) (minikv_store_free_bytes / (minikv_store_usable_bytes + 1)) < 0.1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Only {{ $value | humanizePercentage }} of the usable space is free"
+          description: "Delete objects and noncurrent versions, or add capacity."
+      - alert: MinikvBackupOverdue
+        expr: max by (job) (minikv_backup_overdue) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A backup is overdue"
+          description: "`minikv status` names the destination. Check the job that runs `minikv backup`."
+      - alert: MinikvBackupDamaged
+        expr: max by (job) (minikv_backup_damaged) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The verification of a backup found damage"
+          description: "`minikv status` names the destination. Take a new backup, and verify it."
   # A store without drives has none of these metrics. The sums assume that this Prometheus scrapes one cluster per job.
   - name: minikv-drives
     rules:

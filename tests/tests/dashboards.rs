@@ -36,3 +36,13 @@ fn dashboards_and_alerts_use_only_metrics_that_exist() {
         );
     }
 }
+
+/// Helm reads only files inside the chart.
+#[test]
+fn chart_has_the_same_alerts() {
+    assert!(
+        include_str!("../../docker/observability/alerts.yml")
+            == include_str!("../../packaging/helm/minikv/files/alerts.yml"),
+        "copy docker/observability/alerts.yml to packaging/helm/minikv/files"
+    );
+}

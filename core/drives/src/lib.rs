@@ -34,10 +34,11 @@ pub use manager::{
     DriveCommandError, DriveCondition, DriveManager, DriveMetrics, DriveStatus, ErasureStatus,
     FlushMark, FlushProgress, FoundDrives,
 };
-pub use manager::{ErasureOverview, PlannedChange};
+pub use manager::{ErasureOverview, Freshness, PlannedChange};
 pub use minikv_cluster::pack::DirectWriteCounts;
 pub use minikv_proto::snapshot::State as SnapshotState;
 pub use minikv_storage::erasure::{Scheme, SchemeError};
 pub use node::{DriveOptions, NodeBoot, NodeContext, PackLimits};
+pub use plan::projection::SpaceProjection;
 pub use plan::scheme::SchemeChoice;
 pub use snapshots::{KEY_RING_REQUIRED, RestoredSnapshot, SnapshotRestoreError, restore_snapshot};

@@ -20,8 +20,11 @@ use super::peer_requests::failed;
 use super::transport::Inner;
 
 fn is_open_to_gateways(request: &request::What) -> bool {
-    use request::What::{Append, ChoosePack, List, ReadTime};
-    matches!(request, ReadTime(_) | ChoosePack(_) | Append(_) | List(_))
+    use request::What::{Append, ChoosePack, List, ReadCondition, ReadTime};
+    matches!(
+        request,
+        ReadTime(_) | ChoosePack(_) | Append(_) | List(_) | ReadCondition(_)
+    )
 }
 
 impl Inner {
@@ -82,6 +85,17 @@ impl Inner {
             request::What::ReadLength(file) => {
                 let length = self.drives()?.file_len(file).await;
                 length.map(response::What::Length).map_err(failed)
+            }
+
+            request::What::ReadCondition(_) => {
+                let condition = self
+                    .service
+                    .read()
+                    .as_ref()
+                    .and_then(|node| node.condition());
+                condition
+                    .map(response::What::Condition)
+                    .ok_or_else(|| failed("this node is not running"))
             }
 
             request::What::List(request) => {

@@ -29,6 +29,7 @@ mod cluster;
 #[cfg(test)]
 mod cluster_tests;
 mod complete_copies;
+mod condition;
 mod consistency_check;
 mod control_requests;
 #[cfg(test)]
@@ -56,6 +57,7 @@ mod listing_tests;
 mod lost_majority_tests;
 #[cfg(test)]
 mod mirror_tests;
+mod object_counts;
 mod options;
 mod owner_mark;
 mod pack_rows;

@@ -48,6 +48,8 @@ pub(super) trait NodeService: Send + Sync {
     ) -> BoxFuture<'_, Result<peer::VersionsAre, HostError>>;
     /// The state of this node's disk and replicas, for `cluster status`.
     fn report(&self) -> Result<peer::NodeReport, HostError>;
+    /// `None` while the node starts or stops.
+    fn condition(&self) -> Option<minikv_proto::control::Condition>;
     /// Admits a node to the cluster.
     fn admit(&self, node: row::Node) -> BoxFuture<'_, Result<peer::Joined, HostError>>;
     /// Reports this node's state for each group, after the loss of a majority.

@@ -81,6 +81,7 @@ pub struct Node {
     pub(super) scrubber: Scrubber,
     pub(super) file_checks: FileChecks,
     pub(super) upkeep: UpkeepRuns,
+    pub(super) audit_tenant: std::sync::OnceLock<minikv_base::ids::TenantId>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// The lock on the data directory, released when the node has stopped.
     lock: Mutex<Option<Box<dyn DirLock>>>,
@@ -109,7 +110,8 @@ impl Node {
 
     pub(super) fn new(parts: NodeComponents) -> Arc<Node> {
         let in_cluster = Arc::new(AtomicBool::new(parts.transport.is_none()));
-        Arc::new(Node {
+        let node = Arc::new(Node {
+            audit_tenant: Default::default(),
             compaction: Compaction::new(&parts.log),
             in_cluster,
             transport: parts.transport,
@@ -136,7 +138,9 @@ impl Node {
             tasks: Mutex::default(),
             lock: Mutex::new(parts.lock),
             stopping: AtomicBool::new(false),
-        })
+        });
+        node.host.node.get_or_init(|| Arc::downgrade(&node));
+        node
     }
 
     /// Aborts the task when the node stops.

@@ -412,6 +412,7 @@ async fn open_groups(
         uses_any_drive: options.drives.read_only.is_some(),
     });
     let host = Arc::new(GroupHost {
+        node: Default::default(),
         storage: storage.clone(),
         identity: identity.clone(),
         options: options.clone(),

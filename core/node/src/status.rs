@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use minikv_base::env::disk::Space;
-use minikv_base::ids::GroupId;
+use minikv_base::ids::{GroupId, TenantId};
 use minikv_base::jobs::JobStatus;
 use minikv_base::types::Usage;
 use minikv_base::types::lifecycle::LifecycleCounts;
@@ -60,7 +60,7 @@ pub struct GroupStatus {
     pub applied: u64,
     /// Index of the newest durable checkpoint.
     pub checkpoint: u64,
-    /// The total usage of its buckets.
+    /// The total usage of its buckets, without the audit trail.
     pub usage: Usage,
     /// Why it is unavailable or read-only.
     pub trouble: Option<String>,
@@ -161,9 +161,7 @@ impl Node {
         refused.or_else(|| self.exclusion.reason())
     }
 
-    pub async fn status(&self) -> NodeStatus {
-        let mut groups = Vec::new();
-        self.file_checks.refresh().await;
+    pub(crate) fn damage_lines(&self) -> Vec<String> {
         let mut damage = self.store.damage.lines();
         damage.append(&mut self.missing_files());
         for group in self.router.groups.all() {
@@ -173,7 +171,6 @@ impl Node {
             if diverged::is_stopped(&group) {
                 damage.push(format!("{}: {DIVERGED}", group.id));
             }
-            groups.push(self.group_status(&group));
             for found in group.replica.engine.damage() {
                 damage.push(format!("{}: {}: {}", group.id, found.file, found.what));
             }
@@ -181,6 +178,19 @@ impl Node {
         for found in self.store.places.damage() {
             damage.push(format!("places: {}: {}", found.file, found.what));
         }
+        damage
+    }
+
+    pub async fn status(&self) -> NodeStatus {
+        self.file_checks.refresh().await;
+        let audit = self.audit_tenant().await;
+        let groups = self
+            .router
+            .groups
+            .all()
+            .map(|group| self.group_status(&group, audit))
+            .collect();
+        let damage = self.damage_lines();
         let mut repaired = self.store.damage.repaired();
         for group in self.router.groups.all() {
             let files = group.replica.engine.repaired();
@@ -226,9 +236,9 @@ impl Node {
         replicas.collect()
     }
 
-    fn group_status(&self, group: &Group) -> GroupStatus {
+    fn group_status(&self, group: &Group, audit: Option<TenantId>) -> GroupStatus {
         let raft = group.raft().map(|raft| raft.status());
-        let usage = group.replica.usage().unwrap_or_default();
+        let usage = super::object_counts::of_replica(group, audit).unwrap_or_default();
         GroupStatus {
             id: group.id,
             ready: trouble(group).is_none(),

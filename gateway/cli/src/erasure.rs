@@ -60,7 +60,10 @@ pub async fn run(args: ErasureArgs, output: Output) -> Result<(), Failure> {
     match args.what {
         ErasureCommand::Status { target } => {
             let report = report(&target).await?;
-            output.answer(|| text(&report), || json!(report))
+            // An older server has no summary.
+            let summary = super::status::summary(&target).await.ok();
+            let free = summary.map_or(report.available_bytes, |summary| summary.space.free_bytes);
+            output.answer(|| text(&report, free), || json!(report))
         }
         ErasureCommand::Set { scheme, target } => set(&target, &scheme, output).await,
     }
@@ -135,7 +138,7 @@ fn snapshot_text(state: &SnapshotReport) -> String {
     )
 }
 
-fn text(response: &ErasureResponse) -> String {
+fn text(response: &ErasureResponse, free: Option<u64>) -> String {
     let report = &response.report;
     if report.drives.is_empty() {
         return NO_DRIVES.to_owned();
@@ -168,7 +171,7 @@ fn text(response: &ErasureResponse) -> String {
         ("degraded", size(report.degraded_bytes)),
         ("rebuilding", size(report.rebuilding_bytes)),
     ];
-    lines.extend(response.available_bytes.map(|bytes| {
+    lines.extend(free.map(|bytes| {
         (
             "available",
             format!("about {} for new objects", size(bytes)),

@@ -1,9 +1,10 @@
-//! `minikv status`: shows the state of the server as a table or as JSON.
+//! `minikv status`: shows the summary of the store, and then the state of the server.
 
 use clap::Args;
 use comfy_table::{Table, presets};
 use http::Method;
 use minikv_admin::http::status::{FailingJob, Lifecycle, Status};
+use minikv_admin::http::summary::StoreSummary;
 use minikv_model::config::Environment;
 pub(super) use minikv_model::object::byte_size::size;
 
@@ -11,10 +12,10 @@ use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::erasure::finding_text;
 use super::exit::{Exit, Failure};
-use super::output::Output;
+use super::output::{Output, visible};
 
 #[derive(Args, Debug)]
-#[command(after_help = "Examples:\n  minikv status\n  minikv status --json | jq .groups")]
+#[command(after_help = "Examples:\n  minikv status\n  minikv status --json | jq .summary")]
 pub struct StatusArgs {
     #[command(flatten)]
     target: ConnectionArgs,
@@ -41,12 +42,49 @@ pub async fn run(args: StatusArgs, output: Output) -> Result<(), Failure> {
         )
         .fix("use a minikv client of the same version as the server")
     };
-    let json: serde_json::Value = serde_json::from_slice(&answer).map_err(unreadable)?;
+    let mut json: serde_json::Value = serde_json::from_slice(&answer).map_err(unreadable)?;
     let status: Status = serde_json::from_slice(&answer).map_err(unreadable)?;
-    output.answer(|| text(&status), || json)
+    let summary = summary(&args.target).await;
+    json["summary"] = serde_json::json!(summary.as_ref().ok());
+    let head = match &summary {
+        Ok(summary) => summary_text(summary),
+        // Only root is told that a path does not exist.
+        Err(failure) if matches!(failure.code.as_deref(), Some("NotFound" | "AccessDenied")) => {
+            "health    unknown: the server runs an older minikv\n".to_owned()
+        }
+        Err(failure) => format!("health    unknown: {}\n", visible(&failure.what)),
+    };
+    output.answer(
+        || format!("{head}\n{}", text(&status, summary.as_ref().ok())),
+        || json,
+    )
 }
 
-fn text(status: &Status) -> String {
+pub(super) async fn summary(target: &ConnectionArgs) -> Result<StoreSummary, Failure> {
+    super::cluster::ask(
+        target,
+        ClientCall::new(Method::GET).path("/admin/v1/summary"),
+    )
+    .await
+}
+
+fn summary_text(summary: &StoreSummary) -> String {
+    let answers = [
+        ("health", &summary.health.text),
+        ("space", &summary.space.text),
+        ("may fail", &summary.tolerance.text),
+        ("backup", &summary.backup.text),
+    ];
+    let lines = answers.map(|(name, text)| format!("{name:9} {}\n", visible(text)));
+    let problems = summary
+        .health
+        .problems
+        .iter()
+        .map(|problem| finding_text(&problem.finding));
+    lines.into_iter().chain(problems).collect()
+}
+
+fn text(status: &Status, summary: Option<&StoreSummary>) -> String {
     let mut text = format!(
         "minikv {}, node {}, boot {}, up {} s, {}\n",
         status.version,
@@ -66,8 +104,8 @@ fn text(status: &Status) -> String {
             ", NO SPACE for new objects"
         };
         text.push_str(&format!(
-            "disk   {} free of {}{room}\n",
-            size(disk.free_bytes),
+            "disk   {} of {} used on the data directory's file system{room}\n",
+            size(disk.capacity_bytes.saturating_sub(disk.free_bytes)),
             size(disk.capacity_bytes)
         ));
         text.push_str(&format!(
@@ -81,7 +119,10 @@ fn text(status: &Status) -> String {
             "drives {} of {} online on this node; minikv erasure status covers all nodes\n",
             drives.online, drives.total
         ));
-        text.extend(drives.findings.iter().map(finding_text));
+        let mut problems = summary.iter().flat_map(|summary| &summary.health.problems);
+        if !problems.any(|problem| problem.topic == "drives") {
+            text.extend(drives.findings.iter().map(finding_text));
+        }
     }
     text.push_str(&lifecycle(&status.lifecycle));
     for check in status.checks.iter().filter(|check| !check.ok) {
@@ -181,7 +222,7 @@ mod tests {
             "log_bytes": 0, "log_live_bytes": 0, "replayed_entries": 0, "damage": [], "groups": [],
             "failing_jobs": [{"name": "ttl-expiry", "scope": "g1", "failing_seconds": 40, "attempts": 5, "error": "no leader"}],
         });
-        let text = text(&serde_json::from_value(status).unwrap());
+        let text = text(&serde_json::from_value(status).unwrap(), None);
         let line = "WARNS  background job ttl-expiry (g1) has been failing for 40 s: no leader\n";
         assert!(text.contains(line), "{text}");
     }

@@ -1,11 +1,18 @@
-// Reads and summarizes the status of this server and its cluster.
+// Reads the status of this server and its cluster.
 
 import { Refused, ask } from "./api.js";
-import { counted } from "./format.js";
 
 /** @typedef {{ id: number, state: string, zone: string, address: string, up: boolean, disk?: { capacity_bytes: number, used_bytes: number, free_bytes: number }, disk_full: boolean, disk_stalled: boolean, maintenance: boolean, trouble?: string, clock_error_ms?: number, groups: number[] }} Node */
 /** @typedef {{ id: number, leader?: number, quorum: boolean, placed: number[], members: Record<string, string>, settled: boolean, missing_copies: Record<string, number>, trouble?: Record<string, string> }} Group */
 /** @typedef {{ this: number, quorum: boolean, nodes: Node[], groups: Group[], copies: number, replicas: number, waiting: string[] }} Cluster */
+
+/**
+ * @typedef {object} Summary
+ * @property {{ text: string, state: string, problems: (import("./findings.js").Finding & { topic: string })[] }} health
+ * @property {{ text: string, usable_bytes: number | null, used_bytes: number | null, free_bytes: number | null }} space
+ * @property {{ text: string }} tolerance
+ * @property {{ text: string }} backup
+ */
 
 /** @returns {Promise<{ status: any, cluster: Cluster | null }>} */
 export async function readClusterStatus() {
@@ -27,16 +34,15 @@ export function offlineNodes(cluster) {
   return presentNodes(cluster).filter(({ up }) => !up).map(({ id }) => id);
 }
 
-/** @param {Cluster} cluster */
-export function isAvailable({ quorum, groups }) {
-  return quorum && groups.every((group) => group.quorum);
+/** @returns {Promise<Summary>} */
+export function readSummary() {
+  return ask("GET", "/admin/v1/summary?passive=true").catch((error) => {
+    const unknown = { text: "unknown", usable_bytes: null, used_bytes: null, free_bytes: null };
+    return { health: { text: `Health is unknown: ${error.message}`, state: "warning", problems: [] }, space: unknown, tolerance: unknown, backup: unknown };
+  });
 }
 
-/** Empty if all nodes are online and all data is available. @param {Cluster} cluster */
-export function describeOutage(cluster) {
-  const nodes = presentNodes(cluster);
-  const offline = offlineNodes(cluster).length;
-  if (offline === 0) return isAvailable(cluster) ? "" : "Some or all data is unavailable.";
-  const effect = isAvailable(cluster) ? "but the cluster is still available" : "and some or all data is unavailable";
-  return `${offline} of ${counted(nodes.length, "node")} ${offline === 1 ? "is" : "are"} offline, ${effect}.`;
+/** @param {string} text a phrase of the summary */
+export function capitalized(text) {
+  return text.startsWith("minikv") ? text : text.charAt(0).toUpperCase() + text.slice(1);
 }

@@ -1,9 +1,9 @@
-// Stored data and its trend, free space, and the disk usage of each node.
+// The trend of the stored data, and the disk usage of each node.
 
 import { html } from "../vendor/htm-preact.js";
 import { Chart } from "../lib/chart.js";
 import { presentNodes } from "../lib/cluster.js";
-import { bytes, counted, duration, number } from "../lib/format.js";
+import { bytes, counted, duration } from "../lib/format.js";
 import { Bar, Tag } from "../lib/ui.js";
 
 /** @typedef {import("./health.js").Reports} Reports */
@@ -18,7 +18,7 @@ const WEEK = 7 * DAY;
  */
 function nodeDisks({ status, cluster }) {
   const sizes = (/** @type {any} */ disk) => ({ capacity: disk?.capacity_bytes ?? 0, free: disk?.free_bytes ?? 0 });
-  if (!cluster) return [{ name: "This server", ...sizes(status.disk) }];
+  if (!cluster) return [{ name: "Data directory", ...sizes(status.disk) }];
   return presentNodes(cluster).map(({ id, up, disk }) => ({ name: `Node ${id}`, isOffline: !up, ...sizes(disk) }));
 }
 
@@ -63,27 +63,23 @@ function DiskUsage({ disk: { name, capacity, free, isOffline } }) {
 
 /** @param {{ reports: Reports, history?: import("../pages/usage.js").Point[] }} props */
 export function Capacity({ reports, history }) {
-  const { tenants, cluster, erasure } = reports;
+  const { tenants, summary } = reports;
   const [disks, drives] = [nodeDisks(reports), nodeDrives(reports)];
-  const free = (drives.length > 0 ? drives : disks).reduce((sum, disk) => sum + disk.free, 0);
-  const total = (/** @type {"bytes" | "objects"} */ unit) => tenants?.reduce((sum, tenant) => sum + tenant[unit], 0) ?? 0;
+  const stored = tenants?.reduce((sum, tenant) => sum + tenant.bytes, 0) ?? 0;
   const now = Math.ceil(Date.now() / 1000);
-  const points = [...(history ?? []).map((point) => ({ at: point.at, value: point.bytes })), { at: now, value: total("bytes") }];
+  const points = [...(history ?? []).map((point) => ({ at: point.at, value: point.bytes })), { at: now, value: stored }];
   return html`<section class="card" aria-label="Capacity">
     <h2>Capacity</h2>
     <div class="charts">
       <div>
-        <dl class="facts totals">
-          ${tenants && html`<div><dt>Stored</dt><dd>${bytes(total("bytes"))}</dd></div><div><dt>Object versions</dt><dd>${number(total("objects"))}</dd></div>`}
-          <div><dt>${cluster || erasure ? "Raw free space" : "Free space"}</dt><dd>${bytes(free)}</dd></div>
-        </dl>
+        <p class="soft">Raw space, which includes redundancy, reserves and other files.</p>
         <ul class="disks">${[...disks, ...drives].map((disk) => html`<${DiskUsage} key=${disk.name} disk=${disk} />`)}</ul>
       </div>
       ${tenants &&
       history &&
       html`<div>
         <${Chart} title="Stored in the last 7 days" points=${points} from=${now - WEEK} to=${now} say=${bytes} binary />
-        <small>${describeTrend(points, free / (erasure?.overhead ?? cluster?.copies ?? 1))}</small>
+        ${summary.space.free_bytes !== null && html`<small>${describeTrend(points, summary.space.free_bytes)}</small>`}
       </div>`}
     </div>
   </section>`;

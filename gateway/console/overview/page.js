@@ -1,17 +1,16 @@
-// The overview: health, problems, capacity and requests.
+// The overview: the summary of the store, its problems, capacity and requests.
 //
-// Always true: the page says "healthy" only if every report that the user may read has loaded. Reports load independently, because some
-// are unavailable during an outage.
+// Always true: reports load independently, because some are unavailable during an outage.
 
 import { html } from "../vendor/htm-preact.js";
 import { ask } from "../lib/api.js";
-import { isAvailable, offlineNodes, readClusterStatus } from "../lib/cluster.js";
+import { capitalized, offlineNodes, readClusterStatus, readSummary } from "../lib/cluster.js";
 import { Findings } from "../lib/findings.js";
-import { duration } from "../lib/format.js";
+import { duration, visible } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
-import { Head, LoadStatus, useLoad, useRepeat } from "../lib/ui.js";
+import { Bar, Head, LoadStatus, useLoad, useRepeat } from "../lib/ui.js";
 import { Capacity } from "./capacity.js";
-import { describeHealth, findProblems } from "./health.js";
+import { findNotices, listProblems } from "./health.js";
 import { Traffic } from "./traffic.js";
 
 const FAST_MS = 5000;
@@ -30,9 +29,27 @@ function useReport(name, isWanted, interval, state) {
   return { name, ...loaded };
 }
 
+async function readServer() {
+  const [server, summary] = await Promise.all([readClusterStatus(), readSummary()]);
+  return { ...server, summary };
+}
+
+/** @param {{ summary: import("../lib/cluster.js").Summary }} props */
+function Answers({ summary: { health, space, tolerance, backup } }) {
+  const kind = health.state === "healthy" ? "" : health.state === "warning" ? "warning" : "error";
+  return html`<p class=${`health ${kind}`} role="status"><${Icon} name=${kind ? "warning" : "check"} />${health.text}</p>
+    <section class="card" aria-label="Summary">
+      <dl class="facts answers">
+        <div><dt>Space</dt><dd>${capitalized(space.text)}${Boolean(space.usable_bytes) && html`<${Bar} used=${space.used_bytes} limit=${space.usable_bytes} label="Usable space" />`}</dd></div>
+        <div><dt>May fail</dt><dd>${capitalized(tolerance.text)}</dd></div>
+        <div><dt>Last backup</dt><dd>${visible(capitalized(backup.text))}</dd></div>
+      </dl>
+    </section>`;
+}
+
 /** @param {import("../app.js").PageProps} props */
 export function Page({ session }) {
-  const server = useLoad(readClusterStatus, []);
+  const server = useLoad(readServer, []);
   useRepeat(server.reload, FAST_MS);
   const cluster = server.data?.cluster;
   const mayReadUsage = session.can.includes("minikv:ReadUsage");
@@ -41,24 +58,22 @@ export function Page({ session }) {
     useReport("usage", mayReadUsage, FAST_MS),
     useReport("usage/history", mayReadUsage, SLOW_MS),
     useReport("erasure", session.drives, SLOW_MS, cluster ? offlineNodes(cluster).join() : ""),
-    useReport("targets", session.root, FAST_MS),
     useReport("replication", session.root, FAST_MS),
   ];
   if (!server.data || server.error) return html`<${Head} title="Overview" /><${LoadStatus} of=${server} />`;
 
-  const [traffic, usage, history, erasure, targets, replication] = others.map(({ data }) => data);
-  const reports = { ...server.data, ...traffic, ...usage, ...targets, ...replication, erasure };
-  const findings = findProblems(reports, Date.now());
+  const [traffic, usage, history, erasure, replication] = others.map(({ data }) => data);
+  const reports = { ...server.data, ...traffic, ...usage, ...replication, erasure };
+  const problems = listProblems(reports.summary, session.root);
+  const notices = [...findNotices(reports, Date.now())];
   // Reports fail without a quorum, which has its own finding.
-  for (const { name, error } of cluster && !isAvailable(cluster) ? [] : others) {
-    if (error) findings.push({ severity: "warning", what: `The ${name} report could not be loaded: ${error.message}`, fix: "If this persists, check the server's log." });
+  for (const { name, error } of reports.summary.health.state === "unavailable" ? [] : others) {
+    if (error) notices.push({ severity: "warning", what: `The ${name} report could not be loaded: ${error.message}`, fix: "If this persists, check the server's log." });
   }
-  const isChecking = findings.length === 0 && others.some(({ data }) => data === undefined);
   return html`<${Head} title="Overview"><span class="soft">Uptime ${duration(reports.status.uptime_seconds)}</span><//>
-    <p class=${`health ${findings[0]?.severity ?? ""}`} role="status">
-      <${Icon} name=${isChecking ? "clock" : findings.length > 0 ? "warning" : "check"} />${isChecking ? "Checking…" : describeHealth(reports, findings)}
-    </p>
-    ${findings.length > 0 && html`<${Findings} title="Needs attention" findings=${findings} />`}
+    <${Answers} summary=${reports.summary} />
+    ${problems.length > 0 && html`<${Findings} title="Needs attention" findings=${problems} />`}
+    ${notices.length > 0 && html`<${Findings} title="Notices" findings=${notices} />`}
     <${Capacity} reports=${reports} history=${history?.points} />
     ${traffic && html`<${Traffic} traffic=${traffic} />`}`;
 }

@@ -1,7 +1,7 @@
 // Live cluster status: nodes, replica placement, leaders and pending changes.
 
 import { html } from "../vendor/htm-preact.js";
-import { describeOutage, presentNodes, readClusterStatus } from "../lib/cluster.js";
+import { presentNodes, readClusterStatus, readSummary } from "../lib/cluster.js";
 import { bytes, counted, duration, number } from "../lib/format.js";
 import { Bar, Code, Failure, Head, Loading, Tag, useLoad, useRepeat } from "../lib/ui.js";
 
@@ -66,7 +66,7 @@ function Nodes({ cluster }) {
           <h2>Node ${node.id} <${Tag} text=${node.up ? node.state : "offline"} kind=${node.up ? (node.state === "active" ? "good" : "") : "bad"} /></h2>
           <p class="soft">${node.address}${node.id === cluster.this ? " · this node" : ""}</p>
           <p>${counted(node.groups.length, "group")}, leader of ${leads}</p>
-          ${node.disk && html`<p>${bytes(node.disk.used_bytes)} used, ${bytes(node.disk.free_bytes)} free</p><${Bar} used=${node.disk.capacity_bytes - node.disk.free_bytes} limit=${node.disk.capacity_bytes} label=${`Disk usage of node ${node.id}`} />`}
+          ${node.disk && html`<p>Disk: ${bytes(node.disk.used_bytes)} of ${bytes(node.disk.capacity_bytes)} used</p><${Bar} used=${node.disk.capacity_bytes - node.disk.free_bytes} limit=${node.disk.capacity_bytes} label=${`Disk usage of node ${node.id}`} />`}
           ${node.disk_full && html`<p class="refused">Disk full</p>`}
           ${node.trouble && html`<p class="refused">${node.trouble}</p>`}
           ${node.clock_error_ms && html`<p class="refused">Clock skew: ${duration(Math.abs(node.clock_error_ms) / 1000)}</p>`}
@@ -88,21 +88,16 @@ function Own({ status, alone }) {
     <dl class="facts">
       <div><dt>Uptime</dt><dd>${duration(uptime)}</dd></div>
       <div><dt>Objects on this server</dt><dd>${number(objects)}</dd></div>
-      ${disk && html`<div><dt>Disk</dt><dd>${bytes(disk.free_bytes)} free of ${bytes(disk.capacity_bytes)}<${Bar} used=${used} limit=${disk.capacity_bytes} label="Disk usage" /></dd></div>`}
+      ${disk && html`<div><dt>Disk of the data directory</dt><dd>${bytes(used)} of ${bytes(disk.capacity_bytes)} used<${Bar} used=${used} limit=${disk.capacity_bytes} label="Disk usage" /></dd></div>`}
       <div><dt>Damaged data</dt><dd>${damage.length === 0 ? "None detected" : counted(damage.length, "item")}</dd></div>
     </dl>
     ${checks.filter((/** @type {any} */ check) => !check.ok).map((/** @type {any} */ check) => html`<p class="refused" key=${check.name}>${check.name}: ${check.why ?? "not ready"}</p>`)}
     ${damage.slice(0, 10).map((/** @type {string} */ line) => html`<p class="refused" key=${line}>${line}</p>`)}
     ${damage.length > 0 && html`<${Code} text="minikv repair" />`}
     ${alone &&
-    html`<p>This is a single node with one copy of the data. A three-node cluster tolerates the loss of any one node. To add nodes, first restart this server with an address that they can reach:</p>
+    html`<p>This is a single node. A three-node cluster tolerates the loss of any one node. To add nodes, first restart this server with an address that they can reach:</p>
       <${Code} text=${`minikv server --advertise-addr ${HOST}:9002`} />`}
   </section>`;
-}
-
-/** @param {Cluster} cluster */
-function summary(cluster) {
-  return describeOutage(cluster) || `${counted(presentNodes(cluster).length, "node")}, ${counted(cluster.copies, "replica")} per group`;
 }
 
 /** @param {import("../app.js").PageProps} _props */
@@ -110,7 +105,9 @@ export function Page(_props) {
   const { data, error, reload } = useLoad(readClusterStatus, []);
   useRepeat(reload, 2000);
   const cluster = data?.cluster;
-  const about = cluster && summary(cluster);
+  const summary = useLoad(readSummary, []);
+  useRepeat(summary.reload, 5000);
+  const about = summary.data && `${summary.data.health.text} May fail: ${summary.data.tolerance.text}.`;
   return html`<${Head} title="Cluster" about=${about} />
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
     ${cluster &&

@@ -26,7 +26,16 @@ type Topic = (
 );
 
 /// Text that precedes the table of a topic.
-const NOTES: [(&str, &str); 2] = [
+const NOTES: [(&str, &str); 4] = [
+    (
+        "Store",
+        "Every node and gateway reports the [summary](operations.md#the-summary), so do not sum these. Unknown values are absent. If collecting\n\
+         takes over a second, a scrape gets the previous values. Clusters of over five nodes reuse them for up to a minute.",
+    ),
+    (
+        "Buckets",
+        "At most the first 500 buckets by name are listed. A scraper that only `public-metrics` admits gets none.",
+    ),
     (
         "Drives",
         "Each node reports its own drives; a store without drives has none of these metrics. A scrape does no I/O on drives, so an idle drive\n\
@@ -40,7 +49,9 @@ const NOTES: [(&str, &str); 2] = [
 ];
 
 /// Metrics belong to the first topic with a prefix of their name.
-const TOPICS: [Topic; 15] = [
+const TOPICS: [Topic; 17] = [
+    ("Store", &["minikv_store_", "minikv_backup_"], &[]),
+    ("Buckets", &["minikv_bucket_"], &[]),
     (
         "S3 requests",
         &["minikv_s3_"],
@@ -153,14 +164,7 @@ const TOPICS: [Topic; 15] = [
             ),
         ],
     ),
-    (
-        "Raft groups",
-        &["minikv_raft_", "minikv_group_"],
-        &[(
-            "Total number of objects",
-            "sum(max by (group) (minikv_group_objects))",
-        )],
-    ),
+    ("Raft groups", &["minikv_raft_", "minikv_group_"], &[]),
     (
         "Log, checkpoints and compaction",
         &[
@@ -247,6 +251,7 @@ fn row(metric: &Metric) -> String {
                 "path",
                 "target",
                 "site",
+                "bucket",
             ];
             if open.contains(&name.as_str()) {
                 return format!("`{name}`");

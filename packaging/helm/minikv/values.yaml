@@ -1,5 +1,7 @@
-# 1 node, or a cluster of 3 or 5. A single node can later be expanded to three; its data stays in place.
+# 1 node, or a cluster of 3 or 5. It can grow at any time, and shrink from 5 to 3. See docs/kubernetes.md.
 replicas: 3
+# Refuses an upgrade or rollback that would stop members of the cluster. Turn it off for an image of release 0.4 or older.
+scaleDownCheck: true
 
 image:
   # Build it with docker/Dockerfile, and push it to your registry.
@@ -26,11 +28,44 @@ drives:
   size: 1Ti
   className: ""
 
+# Choose at most one of auto, certManager and existingSecret.
 tls:
+  # Generates a CA and a certificate, valid for ten years. Tools that only render the chart (Argo CD) would replace them each time.
+  auto: false
+  certManager:
+    # An issuer that can certify names inside the cluster and supplies `ca.crt`, such as { kind: ClusterIssuer, name: internal }.
+    issuerRef: {}
+  # DNS names for auto and certManager, besides those of the service and the pods.
+  extraNames: []
   # A Secret of type kubernetes.io/tls, used for both ports. Its certificate must include the service's names. A new one is loaded without a restart.
   existingSecret: ""
   # Whether that Secret also contains the CA, as `ca.crt`.
   hasCa: false
+
+# A CronJob that backs up the store. See docs/backup.md.
+backup:
+  enabled: false
+  schedule: "0 */6 * * *"
+  # The longest gap in `schedule`. It tells the store when a backup is overdue.
+  every: 6h
+  keep: 28
+  verifyEvery: 7d
+  # The destination is `s3`, an existing claim, or else a new claim that outlives the release. Choose storage that does not fail with
+  # the store's. A new claim may be Pending until the first backup, which blocks `helm --wait`.
+  existingClaim: ""
+  size: 200Gi
+  className: ""
+  s3:
+    # s3://BUCKET/PREFIX
+    url: ""
+    endpoint: ""
+    # A Secret whose entries become variables: MINIKV_BACKUP_ACCESS_KEY and MINIKV_BACKUP_SECRET_KEY.
+    existingSecret: ""
+    # A Secret with that store's CA, as `ca.crt`.
+    caSecret: ""
+  # Without TLS, the job reaches pod 0 with `kubectl port-forward`. Defaults to the official image for the cluster's version.
+  kubectlImage: ""
+  resources: {}
 
 # Protects the master keys. See docs/key-management.md.
 kms:
@@ -41,7 +76,7 @@ kms:
   # An existing service account, whose token is mounted for Vault's Kubernetes login.
   serviceAccount: ""
 
-# Buckets that each node creates at startup if they do not exist.
+# Buckets that each node creates at startup if they do not exist. NAME:download, NAME:upload and NAME:public allow anonymous access.
 buckets: []
 
 # Tenants, buckets, policies, groups, users and keys that each node creates or updates at startup. See docs/apply.md.
@@ -83,6 +118,10 @@ networkPolicy: true
 metrics:
   # For the Prometheus operator. Makes /metrics available to any client that can reach port 9001.
   serviceMonitor: false
+  # Adds the alerting rules.
+  prometheusRule: false
+  # A Secret whose key `token` is from `mc admin prometheus generate`. Without it, there are no metrics of buckets.
+  tokenSecret: ""
   interval: 30s
 
 resources:
@@ -91,4 +130,23 @@ resources:
     memory: 512Mi
 nodeSelector: {}
 tolerations: []
+# A podAntiAffinity here replaces that of `antiAffinity`.
+affinity: {}
+# A constraint without a labelSelector selects this store's pods.
+topologySpreadConstraints: []
+priorityClassName: ""
+
 podAnnotations: {}
+podLabels: {}
+# For all resources except the volume claims.
+commonLabels: {}
+
+# These override the defaults, which run as user 65532 and meet the restricted Pod Security Standard. null removes a field.
+podSecurityContext: {}
+securityContext: {}
+
+# Added to the env, envFrom, volumes and volumeMounts of the nodes.
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []

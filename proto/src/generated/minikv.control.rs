@@ -44,7 +44,7 @@ pub struct DataDirSpace {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
-    #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21, 22, 30")]
+    #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21, 22, 30, 50")]
     pub what: ::core::option::Option<request::What>,
 }
 /// Nested message and enum types in `Request`.
@@ -71,11 +71,14 @@ pub mod request {
         /// Listings.
         #[prost(message, tag = "30")]
         List(super::super::listing::PageRequest),
+        /// Status.
+        #[prost(message, tag = "50")]
+        ReadCondition(super::ReadCondition),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Response {
-    #[prost(oneof = "response::What", tags = "1, 2, 3, 10, 20, 21, 22, 30")]
+    #[prost(oneof = "response::What", tags = "1, 2, 3, 10, 20, 21, 22, 30, 50")]
     pub what: ::core::option::Option<response::What>,
 }
 /// Nested message and enum types in `Response`.
@@ -102,6 +105,9 @@ pub mod response {
         /// Listings.
         #[prost(message, tag = "30")]
         Page(super::super::listing::Page),
+        /// Status.
+        #[prost(message, tag = "50")]
+        Condition(super::Condition),
     }
 }
 /// Sent by a node that has just started, and may have forgotten votes and entries.
@@ -176,4 +182,25 @@ pub struct Time {
     /// Whether it trusts the floor to be the current time.
     #[prost(bool, tag = "3")]
     pub trusted: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadCondition {}
+/// What the summary of the store needs from a node, beyond its `peer.NodeReport`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Condition {
+    /// The free space below which its data directory rejects uploads.
+    #[prost(uint64, tag = "1")]
+    pub reserved_bytes: u64,
+    /// What deleted objects will return to its data directory.
+    #[prost(uint64, tag = "2")]
+    pub reclaimable_bytes: u64,
+    /// The file system of its data directory. 0: unknown.
+    #[prost(uint64, tag = "3")]
+    pub device: u64,
+    #[prost(uint64, tag = "4")]
+    pub damaged_items: u64,
+    #[prost(string, repeated, tag = "5")]
+    pub failing_jobs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "6")]
+    pub unreadable_lifecycles: u64,
 }

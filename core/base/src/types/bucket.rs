@@ -6,6 +6,9 @@ use super::lock::LockMode;
 use super::quota::QuotaAmount;
 use crate::ids::{BucketId, TenantId};
 
+/// The bucket of the audit trail. Its records are stored as objects, but are never counted as such.
+pub const AUDIT_BUCKET: &str = ".minikv.audit";
+
 /// The state of a bucket, replicated to every group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bucket {

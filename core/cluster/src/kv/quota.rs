@@ -34,7 +34,7 @@ impl Kv {
     pub fn usage_of_tenants(&self) -> BoxFuture<'_, Result<Vec<TenantUsage>, KvError>> {
         Box::pin(async move {
             let directory = self.router().directory()?;
-            let look = |view: &dyn View| Ok((read::tenants(view)?, read::deals(view)?));
+            let look = |view: &dyn View| Ok((read::tenants(view)?, read::tenant_deals(view)?));
             let (tenants, deals) = directory.query(look).await?;
             let used = self.sum_up(read::tenant_usages).await?;
             let mut all: Vec<TenantUsage> = tenants

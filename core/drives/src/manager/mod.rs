@@ -8,6 +8,7 @@
 //! | `impact` | what a command would cost existing objects |
 //! | `inspect` | checks this node's fragments for `minikv verify` |
 //! | `mirror` | keeps the copies of a mirrored data directory on healthy drives |
+//! | `recent` | reports and surveys that are cheap enough for monitoring |
 //! | `restore` | packs on request, for `minikv restore` |
 //! | `snapshots` | the settings and warnings for snapshots of the data directory |
 //! | `status` | the state of all drives and packs, and this node's metrics |
@@ -17,6 +18,7 @@ mod commands;
 mod impact;
 mod inspect;
 mod mirror;
+mod recent;
 mod restore;
 mod snapshots;
 mod status;
@@ -40,6 +42,7 @@ use tokio::sync::Notify;
 pub use self::commands::{DriveCommandError, FlushMark, FlushProgress};
 pub use self::impact::PlannedChange;
 pub use self::inspect::{DamagedFragment, FragmentCheck};
+pub use self::recent::Freshness;
 pub use self::restore::known_paths;
 pub use self::status::{DriveCondition, DriveMetrics, DriveStatus, ErasureOverview, ErasureStatus};
 use crate::leader::Packer;
@@ -67,6 +70,7 @@ pub struct DriveManager {
     is_registered: AtomicBool,
     /// Whether the jobs for packs run. A store without drives does not need them.
     has_pack_jobs: AtomicBool,
+    recent_surveys: parking_lot::Mutex<Option<recent::RecentSurveys>>,
 }
 
 /// Drives that were inspected and may be used, but have not been written to.
@@ -157,12 +161,19 @@ impl DriveManager {
                 wake_mirror: Arc::default(),
                 is_registered: AtomicBool::new(false),
                 has_pack_jobs: AtomicBool::new(false),
+                recent_surveys: Default::default(),
             });
             Ok(FoundDrives {
                 manager,
                 inspection,
             })
         })
+    }
+
+    /// The file system of the data directory, if it is known and there is no mirror.
+    #[doc(hidden)]
+    pub fn data_dir_device(&self) -> Option<u64> {
+        self.node.data_dir_device
     }
 
     /// Closes the drives. The node stops the jobs.
@@ -283,6 +294,11 @@ impl DriveManager {
         if !self.local.unattached().is_empty() {
             self.wake_monitor.notify_one();
         }
+        self.last_report()
+    }
+
+    /// Does no I/O.
+    fn last_report(&self) -> wire::NodeDrives {
         let mut report = self.local.report();
         self.report_data_dir(&mut report);
         report
@@ -354,7 +370,7 @@ impl DriveManager {
                 answer.report = Some(if report.probe {
                     self.probed_report().await
                 } else {
-                    self.local.report()
+                    self.last_report()
                 });
                 if let Some(data_dir) = self.node.data_dirs.lock().get(&self.node.id) {
                     answer.bytes = data_dir.encode_to_vec().into();

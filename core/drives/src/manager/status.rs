@@ -14,17 +14,19 @@ use minikv_base::env::task;
 use minikv_base::ids::{DriveId, GroupId, NodeId};
 use minikv_base::types::KvError;
 use minikv_cluster::pack::DriveMap;
-use minikv_proto::control::DataDirSpace;
+use minikv_proto::control::{Condition, DataDirSpace};
 use minikv_proto::drive::{self as wire, DriveReport, DriveUse, GroupSurvey, ask::What};
 use minikv_proto::row::DriveState;
 use minikv_proto::snapshot;
 use minikv_storage::engine::unreadable;
 use minikv_storage::erasure::Scheme;
 
-use super::DriveManager;
+use super::{DriveManager, Freshness};
 use crate::plan::health::{self, lowest};
 use crate::plan::outlook::{self, PackTotals};
+use crate::plan::projection::SpaceProjection;
 use crate::plan::scheme::{self, SchemeChoice};
+use crate::plan::space::DriveSpace;
 use crate::plan::topology::{DriveInfo, NodeReports, Topology, report_of};
 use crate::plan::{home, placement};
 
@@ -140,6 +142,7 @@ pub struct ErasureOverview {
     pub is_full: bool,
     /// About how many more bytes of objects fit on the drives. `None` if too few are online to tell.
     pub available_bytes: Option<u64>,
+    space: DriveSpace,
     /// Whether the loss of one data directory loses the store.
     pub is_data_dir_unprotected: bool,
     /// `None` unless the store is a single node with a separate data directory.
@@ -151,6 +154,11 @@ pub struct ErasureOverview {
 }
 
 impl ErasureOverview {
+    /// What fits on the drives, given the conditions of the nodes by their IDs.
+    pub fn project(&self, conditions: &BTreeMap<u64, Condition>) -> SpaceProjection {
+        self.space.clone().project(conditions)
+    }
+
     /// Lowers the tolerances, given that metadata and loose data survive only this many more nodes.
     pub fn limit_to_replicas(&mut self, nodes: u32) {
         let status = &mut self.status;
@@ -177,9 +185,10 @@ pub struct DriveMetrics {
 }
 
 /// The surveys of the groups whose leaders responded.
+#[derive(Clone)]
 pub(super) struct Surveys {
-    found: Vec<GroupSurvey>,
-    missing: Vec<GroupId>,
+    pub found: Vec<GroupSurvey>,
+    pub missing: Vec<GroupId>,
 }
 
 impl Surveys {
@@ -223,6 +232,14 @@ impl DriveManager {
     /// Like `status`, with more detail.
     #[doc(hidden)]
     pub fn overview(self: &Arc<Self>) -> BoxFuture<'_, Result<ErasureOverview, KvError>> {
+        self.overview_with(Freshness::Current)
+    }
+
+    #[doc(hidden)]
+    pub fn overview_with(
+        self: &Arc<Self>,
+        freshness: Freshness,
+    ) -> BoxFuture<'_, Result<ErasureOverview, KvError>> {
         Box::pin(async move {
             let mut status = ErasureStatus::default();
             // Drives that were listed at startup may not be registered yet.
@@ -234,14 +251,14 @@ impl DriveManager {
                     .map(|error| error.to_string()),
             );
             let map = self.node.drives().reload_map().await?;
-            let reports = self.probed_reports().await;
+            let reports = self.reports(freshness).await;
             let space = self.node.space_of(self.node.topology_of(&map, &reports));
             let (topology, mut totals) = (&space.topology, PackTotals::default());
             let metadata_nodes = self.metadata_tolerance(&reports);
             status.node_tolerance = metadata_nodes;
             if !map.drives.is_empty() {
                 self.start_pack_jobs();
-                let surveys = self.survey_all(topology).await;
+                let surveys = self.surveys(topology, freshness).await;
                 status.missing_groups = surveys.missing.iter().map(|group| group.0).collect();
                 surveys
                     .found
@@ -275,6 +292,7 @@ impl DriveManager {
             let is_known = capacity.total > 0 || scheme::writable(topology).is_some();
             let mut overview = ErasureOverview {
                 available_bytes: is_known.then(|| capacity.free.saturating_sub(status.loose_bytes)),
+                space: space.clone(),
                 obstacle: outlook::obstacle(&space, &totals),
                 is_full: scheme::writable(topology).is_some() && !space.can_pack(SMALL_PACK, true),
                 is_data_dir_unprotected: !status.drives.is_empty()

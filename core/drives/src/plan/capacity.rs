@@ -14,12 +14,21 @@ use super::scheme;
 use super::space::{DriveSpace, SpaceUse};
 use super::topology::{DriveInfo, Topology};
 
+/// Some file systems report unlimited space, which would overflow the sums.
+pub(super) const LARGEST_DRIVE: u64 = 1 << 52;
+
 /// Bytes of objects with the scheme of new packs. Both are 0 if too few drives are online for any.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Capacity {
     pub free: u64,
     /// What would fit without the existing packs.
     pub total: u64,
+}
+
+/// The bytes that one node or zone may hold if this many of them may fail.
+pub(super) fn domain_limit(scheme: Scheme, failures: usize, per_slot: u64) -> u64 {
+    let slots = scheme.parity().checked_div(failures);
+    per_slot * slots.unwrap_or(scheme.width()) as u64
 }
 
 /// The bytes of fragments that find no drive if each slot has `per_slot` bytes. `drives` has each
@@ -30,10 +39,7 @@ pub(super) fn unplaced<'a>(
     needed: Tolerance,
     per_slot: u64,
 ) -> u64 {
-    let limit = |failures| {
-        let slots = scheme.parity().checked_div(failures);
-        per_slot * slots.unwrap_or(scheme.width()) as u64
-    };
+    let limit = |failures| domain_limit(scheme, failures, per_slot);
     let mut zones: BTreeMap<&str, BTreeMap<u64, u64>> = BTreeMap::new();
     for (drive, bytes) in drives {
         let nodes = zones.entry(&drive.zone).or_default();
@@ -49,8 +55,6 @@ pub(super) fn unplaced<'a>(
 
 /// The bytes of objects that fit, to within 0.1%, if each drive has this much `space`.
 pub(crate) fn fitting_bytes(topology: &Topology, space: impl Fn(&DriveInfo) -> u64) -> u64 {
-    /// Some file systems report unlimited space, which would overflow the sums.
-    const LARGEST_DRIVE: u64 = 1 << 52;
     // A drive that is read-only may merely be full.
     let mut drives = topology.remaining();
     drives.retain(|drive| drive.is_online && drive.state == DriveState::Active);
@@ -63,17 +67,22 @@ pub(crate) fn fitting_bytes(topology: &Topology, space: impl Fn(&DriveInfo) -> u
         .into_iter()
         .map(|drive| (drive, space(drive).min(LARGEST_DRIVE)))
         .collect();
+    largest_slot(&drives, scheme, topology.needed) * scheme.data() as u64
+}
+
+/// The most bytes per slot for which nothing is `unplaced`.
+pub(super) fn largest_slot(drives: &[(&DriveInfo, u64)], scheme: Scheme, needed: Tolerance) -> u64 {
     let all: u64 = drives.iter().map(|(_, bytes)| bytes).sum();
     let (mut fits, mut exceeds) = (0, all / scheme.width() as u64 + 1);
     while exceeds - fits > 1 + fits / 1024 {
         let per_slot = u64::midpoint(fits, exceeds);
-        if unplaced(drives.iter().copied(), scheme, topology.needed, per_slot) == 0 {
+        if unplaced(drives.iter().copied(), scheme, needed, per_slot) == 0 {
             fits = per_slot;
         } else {
             exceeds = per_slot;
         }
     }
-    fits * scheme.data() as u64
+    fits
 }
 
 impl DriveSpace {

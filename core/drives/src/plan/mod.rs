@@ -8,7 +8,8 @@
 //! | `appends` | which pack a run is appended to |
 //! | `scheme` | the scheme of new packs |
 //! | `space` | how much free space each kind of work may use |
-//! | `capacity` | how many bytes of objects fit |
+//! | `capacity` | how many bytes of objects fit with the scheme of new packs |
+//! | `projection` | how many fit before packing stops, and what that leaves to data directories |
 //! | `garbage` | which packs are rewritten to free deleted objects |
 //! | `outlook` | whether rebuilds, drains and conversions can finish, and why not |
 //! | `health` | how many more failures each pack survives |
@@ -22,6 +23,7 @@ pub mod health;
 pub(crate) mod home;
 pub(crate) mod outlook;
 pub mod placement;
+pub(crate) mod projection;
 pub mod readable;
 pub mod scheme;
 pub(crate) mod space;

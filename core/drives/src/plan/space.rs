@@ -180,7 +180,7 @@ pub(super) fn fragment_len(len: u64, scheme: Scheme) -> u64 {
 }
 
 /// The drives, and the data directories that share file systems with them.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct DriveSpace {
     pub topology: Topology,
     pub data_dirs: BTreeMap<NodeId, DataDirSpace>,

@@ -100,6 +100,7 @@ pub(crate) struct GroupHost {
     pub term_requests: Arc<TermRequests>,
     /// Set at the end of startup.
     pub drives: std::sync::OnceLock<Arc<DriveManager>>,
+    pub node: std::sync::OnceLock<std::sync::Weak<crate::Node>>,
 }
 
 impl GroupHost {
@@ -547,6 +548,10 @@ impl NodeService for Weak<GroupHost> {
     fn report(&self) -> Result<peer::NodeReport, HostError> {
         let host = self.upgrade().ok_or(HostError::Stopping)?;
         Ok(report::of_this_node(&host))
+    }
+
+    fn condition(&self) -> Option<minikv_proto::control::Condition> {
+        Some(self.upgrade()?.node.get()?.upgrade()?.condition())
     }
 
     fn admit(&self, node: row::Node) -> BoxFuture<'_, Result<peer::Joined, HostError>> {

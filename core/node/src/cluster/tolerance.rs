@@ -9,8 +9,9 @@ use futures::future::{BoxFuture, try_join};
 use minikv_base::types::KvError;
 use minikv_drives::ErasureOverview;
 use minikv_proto::row::MemberRole;
+use minikv_state::packs::tolerance::survivable;
 
-use super::overview::GroupOverview;
+use super::overview::{GroupOverview, Overview};
 use crate::Node;
 
 impl Node {
@@ -22,15 +23,39 @@ impl Node {
                 return self.drives.overview().await;
             }
             let (mut erasure, cluster) = try_join(self.drives.overview(), self.overview()).await?;
-            let up = cluster
-                .nodes
-                .iter()
-                .filter(|node| node.down.is_none() && !node.disk.is_some_and(|disk| disk.stalled));
-            let up: Vec<u64> = up.map(|node| node.planned.id).collect();
-            let spare = cluster.groups.iter().map(|group| spare_nodes(group, &up));
-            erasure.limit_to_replicas(spare.min().unwrap_or(0) as u32);
+            erasure.limit_to_replicas(cluster.node_tolerance());
             Ok(erasure)
         })
+    }
+}
+
+#[doc(hidden)]
+impl Overview {
+    /// How many more nodes the replicas can lose.
+    pub fn node_tolerance(&self) -> u32 {
+        let up = self.working_nodes();
+        let spare = self.groups.iter().map(|group| spare_nodes(group, &up));
+        spare.min().unwrap_or(0) as u32
+    }
+
+    /// How many more zones the replicas can lose.
+    pub fn zone_tolerance(&self) -> u32 {
+        let up = self.working_nodes();
+        let spare = self.groups.iter().map(|group| {
+            let nodes = self.nodes.iter().map(|node| &node.planned);
+            let members =
+                nodes.filter(|node| group.members.contains_key(&node.id) && up.contains(&node.id));
+            survivable(members.map(|node| &node.zone), spare_nodes(group, &up))
+        });
+        spare.min().unwrap_or(0) as u32
+    }
+
+    fn working_nodes(&self) -> Vec<u64> {
+        let up = self
+            .nodes
+            .iter()
+            .filter(|node| node.down.is_none() && !node.disk.is_some_and(|disk| disk.stalled));
+        up.map(|node| node.planned.id).collect()
     }
 }
 

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use minikv_base::env::task;
 use minikv_base::ids::{BucketId, GroupId, VShard};
-use minikv_base::types::{KvError, Usage};
+use minikv_base::types::KvError;
 use minikv_cluster::group::{Group, MemberStatus};
 use minikv_cluster::store::repair_queue::ReferencedData;
 use minikv_cluster::store::{LocalStore, ReadItemError, items_of};
@@ -31,8 +31,8 @@ use minikv_storage::engine::{EngineError, View};
 use minikv_storage::log::{LogItem, Stream};
 
 use super::{DamageReport, MAX_REPORTED, Phase, UpkeepProgress, drives};
-use crate::Node;
 use crate::background::ScrubFinding;
+use crate::{Node, object_counts};
 
 /// The maximum number of rows scanned without yielding.
 const MAX_ROWS: usize = 1024;
@@ -236,18 +236,25 @@ impl Node {
         known: Arc<KnownDamage>,
         inspected: &mut InspectionResult,
     ) {
-        let mut usage = Usage::default();
-        for group in self.router.groups.data() {
-            for (_, row) in read::usages(&*group.replica.view()).unwrap_or_default() {
-                usage.add(&Usage::of_row(&row));
-            }
-        }
+        let audit = self.audit_tenant().await;
+        // Unreadable rows are reported below.
+        let versions = |group: &Group| {
+            object_counts::of_replica(group, audit).map_or(0, |usage| usage.versions)
+        };
+        let total = self
+            .router
+            .groups
+            .data()
+            .map(|group| versions(&group))
+            .sum();
         let mut objects = 0;
-        run.progress(Phase::Comparing, objects, usage.versions);
+        run.progress(Phase::Comparing, objects, total);
         for group in self.router.groups.data() {
-            let mut seen = |more: u64| {
-                objects += more;
-                run.progress(Phase::Comparing, objects, usage.versions);
+            // The rows with data only show the progress: they include parts and audit records.
+            let end = objects + versions(&group);
+            let mut seen = |rows: u64| {
+                objects = end.min(objects.saturating_add(rows));
+                run.progress(Phase::Comparing, objects, total);
                 run.note(|report| report.objects = objects);
             };
             let compared = self.compare_group(&group, &known, inspected, &mut seen);
@@ -306,6 +313,8 @@ impl Node {
                 task::yield_now().await;
             }
         }
+        // All the rest: empty objects have no data.
+        seen(u64::MAX);
         Ok(())
     }
 

@@ -60,7 +60,7 @@ pub struct UpkeepReport {
     pub phase: Phase,
     pub done: u64,
     pub total: u64,
-    /// Objects and upload parts whose data was looked up.
+    /// Object versions that were checked, not counting audit records.
     pub objects: u64,
     /// Bytes that were read and checked.
     pub read_bytes: u64,

@@ -179,3 +179,13 @@ pub fn deals(view: &dyn View) -> Result<Vec<(AccountId, row::Deal)>, EngineError
     })
     .collect()
 }
+
+/// Like `deals`, without those of buckets.
+pub fn tenant_deals(view: &dyn View) -> Result<Vec<(AccountId, row::Deal)>, EngineError> {
+    let mut range = keys::deals();
+    range.to = keys::deal(AccountId::Bucket(BucketId(0)));
+    rows(view, range, |key, deal| {
+        Some((keys::parse_deal(key)?, deal))
+    })
+    .collect()
+}

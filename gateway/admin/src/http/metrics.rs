@@ -1,23 +1,26 @@
 //! `/metrics`: Prometheus metrics, in OpenMetrics format if the client requests it, and otherwise
 //! in the classic format.
 //!
-//! Elsewhere: the metrics themselves (`minikv_http::metrics`).
+//! Elsewhere: the metrics themselves (`minikv_http::metrics`, `store_metrics`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{Extension, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
+use futures::future::join3;
 pub use minikv_http::metrics::Metrics;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
 use minikv_service::ops::usage_of_tenants;
 
-use super::HttpState;
 use super::classic_metrics::classic;
 use super::health::is_ready;
 use super::node_metrics::Reading;
+use super::summary::RecentSummary;
+use super::{HttpState, guard, store_metrics};
 
 const OPEN_METRICS: &str = "application/openmetrics-text";
 const OPEN_METRICS_1: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -26,7 +29,31 @@ const CLASSIC: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// A group without a quorum must not hold up the other metrics.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
+pub(super) async fn serve(
+    State(state): State<Arc<HttpState>>,
+    Extension(recent): Extension<RecentSummary>,
+    parts: Parts,
+) -> Response {
+    let buckets = tokio::time::timeout(USAGE_TIMEOUT, async {
+        if !guard::is_trusted_scraper(&state, &parts).await {
+            return None;
+        }
+        store_metrics::first_buckets(&state.probes.node().kv())
+            .await
+            .ok()
+    });
+    let (summary, buckets, ()) = join3(recent.get(&state), buckets, refresh(&state)).await;
+    let of_store = store_metrics::text(summary.as_deref(), buckets.ok().flatten().as_ref());
+    respond(&state, &parts.headers, of_store)
+}
+
+/// Only the metrics of this server. Part of the released Rust API; no route uses it.
 pub async fn scrape(State(state): State<Arc<HttpState>>, headers: HeaderMap) -> Response {
+    refresh(&state).await;
+    respond(&state, &headers, String::new())
+}
+
+async fn refresh(state: &HttpState) {
     let node = state.probes.node();
     let root = Caller::alone(Principal::root(""));
     let tenants = usage_of_tenants(&state.operations, &root);
@@ -61,8 +88,11 @@ pub async fn scrape(State(state): State<Arc<HttpState>>, headers: HeaderMap) -> 
     let replicated = state.operations.replications();
     let now_ms = state.operations.now_ms();
     state.metrics.replication(&replicated.counted(now_ms));
-    match state.metrics.text() {
-        Ok(text) if asks_for_open_metrics(&headers) => {
+}
+
+fn respond(state: &HttpState, headers: &HeaderMap, of_store: String) -> Response {
+    match state.metrics.text().map(|text| of_store + &text) {
+        Ok(text) if asks_for_open_metrics(headers) => {
             ([(header::CONTENT_TYPE, OPEN_METRICS_1)], text).into_response()
         }
         Ok(text) => ([(header::CONTENT_TYPE, CLASSIC)], classic(&text)).into_response(),

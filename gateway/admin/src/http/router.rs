@@ -24,7 +24,9 @@ pub fn router(state: Arc<HttpState>, demo: Option<Demo>) -> Router {
             _ => signed = signed.route(path, handler),
         }
     }
-    let local = local.layer(from_fn_with_state(state.clone(), guard::local_or_signed));
+    let local = local
+        .layer(from_fn_with_state(state.clone(), guard::local_or_signed))
+        .layer(axum::Extension(super::summary::RecentSummary::default()));
     let keys = keys.method_not_allowed_fallback(other_methods);
     let signed = signed
         .fallback(async || refusal(StatusCode::NOT_FOUND, "NotFound", "no such path"))

@@ -127,7 +127,7 @@ pub static ROUTES: &[Route] = routes! {
         operation("status", "Get the status of this node").answers::<status::Status>();
     GET "/admin/v1/summary" => summary::get, Policy(ReadStatus), All,
         operation("summary", "Get the store's health, usable space, failure tolerance and last backup")
-            .answers::<summary::StoreSummary>();
+            .query::<summary::SummaryQuery>().answers::<summary::StoreSummary>();
     GET "/admin/v1/traffic" => traffic::recent, Policy(ReadStatus), All,
         operation("traffic", "Get the rate, errors and latency of this server's recent S3 requests")
             .answers::<traffic::RecentTraffic>();

@@ -4,6 +4,8 @@
 //! * names follow Prometheus' rules (tested): own prefix, base units, the unit at the end, `_total` on counters only;
 //! * names, types and labels are a contract with dashboards (test `names`);
 //! * labels have few values: operations, classes of status codes, groups, drives, tenants, targets, sites; never buckets, keys or clients.
+//!
+//! Elsewhere: the metrics of the whole store and of its first buckets (`minikv_admin::http::store_metrics`).
 
 mod drives;
 pub mod node;

@@ -187,7 +187,7 @@ impl Collector for NodeCollector {
         )?;
         to.groups(
             "minikv_group_objects",
-            "Number of objects in the group",
+            "Number of objects in the group, without audit records",
             groups,
             |group| group.usage.objects,
         )?;

@@ -171,6 +171,20 @@ pub async fn list(outbound: &Outbound) -> Result<Vec<TargetDetails>, KvError> {
     Ok(details)
 }
 
+/// The delivery status and the dropped events of each target. Unlike `list`, it reads no bucket.
+pub async fn deliveries(
+    outbound: &Outbound,
+) -> Result<Vec<(String, progress::DeliveryStatus, Option<DroppedEvents>)>, KvError> {
+    let (kv, mut all) = (&outbound.inner.kv, Vec::new());
+    for (name, _) in kv.shared_rows(TABLE).await? {
+        let name = String::from_utf8_lossy(&name).into_owned();
+        let (progress, _) = progress::read(kv, &name).await?;
+        let (dropped, _) = dropped::read(kv, &name).await?;
+        all.push((name, progress.unwrap_or_default().told, dropped));
+    }
+    Ok(all)
+}
+
 fn describe(
     name: String,
     row: &[u8],

@@ -14,13 +14,17 @@ spec:
   endpoints:
     - port: http
       path: /metrics
+      {{- with .Values.metrics.tokenSecret }}
+      authorization:
+        credentials: { name: {{ . | quote }}, key: token }
+      {{- end }}
       interval: {{ .Values.metrics.interval }}
       scheme: {{ include "minikv.scheme" . }}
-      {{- if .Values.tls.existingSecret }}
+      {{- if include "minikv.tlsSecret" . }}
       tlsConfig:
-        {{- if .Values.tls.hasCa }}
+        {{- with include "minikv.caSecret" . }}
         ca:
-          secret: { name: {{ .Values.tls.existingSecret }}, key: ca.crt }
+          secret: { name: {{ . }}, key: ca.crt }
         {{- end }}
         serverName: {{ include "minikv.name" . }}.{{ .Release.Namespace }}.svc
       {{- end }}

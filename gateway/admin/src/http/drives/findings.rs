@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A drive is nearly full if less than this percentage is free. The alert rule uses the same value.
-const LOW_FREE_PERCENT: u64 = 10;
+pub(crate) const LOW_FREE_PERCENT: u64 = 10;
 
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema,
@@ -30,8 +30,8 @@ pub struct DriveFinding {
     pub fix: Option<String>,
 }
 
-/// How the finding about a node that is down begins. `minikv doctor` and the console
-/// (`overview/health.js`) recognize it by this, and merge it with their own finding about the node.
+/// How the finding about a node that is down begins. `minikv doctor` and the summary
+/// recognize it by this, and merge it with their own finding about the node.
 pub fn offline_node_subject(node: u64) -> String {
     format!("node {node}, which has ")
 }
@@ -145,11 +145,11 @@ impl Findings {
     }
 }
 
-fn counted(count: usize, noun: &str) -> String {
+pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-pub(super) fn of_cluster(status: &ErasureStatus) -> Vec<DriveFinding> {
+pub(crate) fn of_cluster(status: &ErasureStatus) -> Vec<DriveFinding> {
     let mut findings = Findings::default();
     findings.unreadable(status.unreadable_bytes);
     let mut of_silent_nodes: BTreeMap<u64, usize> = BTreeMap::new();

@@ -187,8 +187,8 @@ impl From<ErasureStatus> for ErasureReport {
 pub struct ErasureResponse {
     #[serde(flatten)]
     pub report: ErasureReport,
-    /// About how many more bytes of objects fit on the drives. Absent if too few drives are online
-    /// for new packs.
+    /// About how many more bytes of objects fit on the drives with this scheme, which is part of the
+    /// summary's `free_bytes`. Absent if too few drives are online for new packs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub available_bytes: Option<u64>,
     /// Why a rebuild, drain or conversion cannot finish and then, after a semicolon, what it needs.

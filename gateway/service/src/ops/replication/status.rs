@@ -89,6 +89,29 @@ pub async fn link_page(
     })
 }
 
+/// The site, the saved status and the number of rejected versions of each link on the first page.
+/// Unlike `link_page`, it reads no changes.
+pub async fn first_links(
+    ctx: &OpContext,
+) -> Result<Vec<(String, progress::DeliveryStatus, u64)>, ChangeError> {
+    let window = ListWindow {
+        rows: BUCKETS_PER_PAGE,
+        ..ListWindow::FIRST
+    };
+    let kv = ctx.outbound().kv();
+    let buckets = crate::outbound::sources::replicated_page(kv, &window).await?;
+    let mut reads = Vec::new();
+    for (name, wanted) in wanted(buckets.items) {
+        reads.push(async move {
+            let row = kv.shared_row(report::TABLE, name.as_bytes()).await?;
+            let failed = row.map_or(0, |row| Report::decode(&row.value).failed);
+            let (progress, _) = progress::read(kv, &name).await?;
+            Ok((wanted.to.site, progress.unwrap_or_default().told, failed))
+        });
+    }
+    futures::future::try_join_all(reads).await
+}
+
 async fn line(
     ctx: &OpContext,
     name: &str,

@@ -48,7 +48,7 @@ use crate::store::{Bucket, CreateBucket, CreateBucketError, GatewayStore, KvErro
 
 /// The bucket that stores the trail. No request can name it, and `ops::authorize` denies all access to
 /// it.
-pub const BUCKET: &str = ".minikv.audit";
+pub const BUCKET: &str = minikv_base::types::AUDIT_BUCKET;
 /// The tenant that owns the trail's bucket, so that the bucket counts toward no other tenant's
 /// usage.
 const TENANT: &str = ".minikv";

@@ -1,0 +1,30 @@
+# Unit tests for promtool, of the chart's rules for the release "store" in the namespace "objects".
+rule_files: [rules.yml]
+tests:
+  - name: a pod is Pending, and the backup is overdue
+    interval: 1m
+    input_series:
+      - { series: 'minikv_ready{namespace="objects",service="store-minikv-nodes",pod="0"}', values: 1+0x20 }
+      - { series: 'minikv_ready{namespace="objects",service="store-minikv-nodes",pod="1"}', values: 1+0x20 }
+      - { series: 'minikv_store_nodes_down{namespace="objects",service="store-minikv-nodes"}', values: 1+0x20 }
+      - { series: 'minikv_backup_overdue{namespace="objects",service="store-minikv-nodes"}', values: 1+0x20 }
+    promql_expr_test:
+      - expr: &firing count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="MinikvNodeDown"}', value: 1 }
+          - { labels: '{alertname="MinikvPodsMissing"}', value: 1 }
+          - { labels: '{alertname="MinikvBackupOverdue"}', value: 1 }
+  - name: no pod has ever run
+    promql_expr_test:
+      - { expr: *firing, eval_time: 20m, exp_samples: [{ labels: '{alertname="MinikvPodsMissing"}', value: 1 }] }
+  - name: only another release has problems
+    interval: 1m
+    input_series:
+      - { series: 'minikv_ready{namespace="objects",service="store-minikv-nodes",pod="0"}', values: 1+0x20 }
+      - { series: 'minikv_ready{namespace="objects",service="store-minikv-nodes",pod="1"}', values: 1+0x20 }
+      - { series: 'minikv_ready{namespace="objects",service="store-minikv-nodes",pod="2"}', values: 1+0x20 }
+      - { series: 'minikv_store_nodes_down{namespace="objects",service="other-minikv-nodes"}', values: 1+0x20 }
+      - { series: 'up{job="minikv",namespace="objects",service="other-minikv-nodes"}', values: 0+0x20 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 20m, exp_samples: [] }

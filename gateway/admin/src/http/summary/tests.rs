@@ -1,0 +1,169 @@
+//! The answers for each layout.
+#![allow(clippy::unwrap_used)]
+
+use minikv_model::object::dates::rfc3339;
+use minikv_node::drives::ErasureOverview;
+use minikv_proto::control::Condition;
+use minikv_service::outbound::dropped::DroppedEvents;
+use serde_json::json;
+
+use super::*;
+
+/// Nodes with this much space beyond their reserve, and the nodes of each data group.
+fn store(spaces: &[u64], groups: &[&[u64]]) -> StoreFacts {
+    let nodes = (1..).zip(spaces).map(|(id, space): (u64, _)| {
+        json!({
+            "id": id, "state": "active", "zone": id.to_string(), "weight": 1, "address": format!("host{id}:1"), "connected": true,
+            "groups": [], "disk": { "capacity_bytes": 1000, "used_bytes": 0, "free_bytes": space + 50 },
+        })
+    });
+    let lines = (1..).zip(groups).map(|(id, placed): (u16, _)| json!({ "id": id, "placed": placed, "members": {}, "settled": true }));
+    let cluster = json!({
+        "this": 1, "copies": groups[0].len(), "replicas": 3, "waiting": [], "nodes": Vec::from_iter(nodes), "groups": Vec::from_iter(lines),
+    });
+    let condition = Condition {
+        reserved_bytes: 50,
+        device: 7,
+        ..Condition::default()
+    };
+    let spare = groups[0].len() as u32 / 2;
+    StoreFacts {
+        now_ms: 0,
+        cluster: serde_json::from_value(cluster).unwrap(),
+        initial_nodes: 0,
+        replica_tolerance: (spare, spare),
+        conditions: (1..=spaces.len() as u64)
+            .map(|id| (id, condition.clone()))
+            .collect(),
+        checks: Vec::new(),
+        has_drives: false,
+        erasure: None,
+        projection: Default::default(),
+        usage: Some(Default::default()),
+        backup: Some(BackupStatus::default()),
+        targets: Vec::new(),
+        links: Vec::new(),
+        unread: Vec::new(),
+    }
+}
+
+fn three_nodes() -> StoreFacts {
+    store(&[100, 300, 900], &[&[1, 2, 3]])
+}
+
+fn free(facts: &StoreFacts) -> Option<u64> {
+    StoreSummary::new(facts).space.free_bytes
+}
+
+fn problems(facts: &StoreFacts) -> Vec<String> {
+    let problems = StoreSummary::new(facts).health.problems.into_iter();
+    problems.map(|problem| problem.finding.what).collect()
+}
+
+#[test]
+fn free_space_ends_when_a_group_has_no_majority_with_space() {
+    assert_eq!(free(&store(&[300, 900], &[&[1], &[1]])), Some(300));
+    assert_eq!(
+        free(&store(
+            &[300; 4],
+            &[&[1, 2, 3], &[1, 2, 4], &[1, 3, 4], &[2, 3, 4]]
+        )),
+        Some(400)
+    );
+    let mut facts = three_nodes();
+    assert_eq!(free(&facts), Some(300));
+    facts.cluster.nodes[2].up = Some(false);
+    assert_eq!(free(&facts), Some(100));
+}
+
+#[test]
+fn nodes_on_one_file_system_share_it() {
+    let mut facts = store(&[900; 3], &[&[1, 2, 3]]);
+    for node in &mut facts.cluster.nodes {
+        node.address = format!("host:{}", node.id);
+    }
+    assert_eq!(free(&facts), Some(300));
+}
+
+#[test]
+fn data_directory_adds_only_what_the_drives_leave() {
+    let mut facts = store(&[300], &[&[1]]);
+    facts.has_drives = true;
+    assert_eq!(free(&facts), None);
+    facts.projection.packable_bytes = 1000;
+    facts.erasure = Some(ErasureOverview::default());
+    assert_eq!(free(&facts), Some(1300));
+    facts.projection.shared_free_bytes.insert(1, 10);
+    assert_eq!(free(&facts), Some(1010));
+}
+
+#[test]
+fn without_a_quorum_nothing_may_fail_and_no_space_is_promised() {
+    let mut facts = three_nodes();
+    assert_eq!(
+        StoreSummary::new(&facts).tolerance.text,
+        "1 node (3 replicas)"
+    );
+    facts.cluster.groups[0].quorum = false;
+    let summary = StoreSummary::new(&facts);
+    assert_eq!(summary.health.state, HealthState::Unavailable);
+    assert_eq!(
+        (summary.tolerance.nodes, summary.space.free_bytes),
+        (Some(0), None)
+    );
+}
+
+#[test]
+fn node_that_never_joined_is_down_but_a_removed_one_is_not() {
+    let mut facts = store(&[300; 4], &[&[1, 2, 3]]);
+    facts.cluster.nodes[3].state = "gone".to_owned();
+    for (initial, down) in [(0, 0), (4, 0), (6, 2)] {
+        facts.initial_nodes = initial;
+        assert_eq!(StoreSummary::new(&facts).health.nodes_down, down);
+    }
+}
+
+#[test]
+fn remote_damage_unread_facts_and_overdue_backups_are_problems() {
+    let mut facts = three_nodes();
+    assert_eq!(StoreSummary::new(&facts).health.state, HealthState::Healthy);
+    facts.unread.push("the usage".to_owned());
+    facts.conditions.get_mut(&3).unwrap().damaged_items = 2;
+    facts.backup.as_mut().unwrap().overdue = true;
+    assert_eq!(
+        problems(&facts),
+        [
+            "node 3 has 2 damaged items",
+            "could not check the usage",
+            "a backup is overdue"
+        ]
+    );
+}
+
+#[test]
+fn dropped_event_is_a_problem_for_a_day_and_its_key_is_not_shown() {
+    let mut facts = three_nodes();
+    let dropped = DroppedEvents {
+        count: 1,
+        last_time: rfc3339(0),
+        last_key: "private/key".to_owned(),
+        last_bytes: 9,
+    };
+    facts
+        .targets
+        .push(("hook".to_owned(), Default::default(), Some(dropped)));
+    assert_eq!(
+        problems(&facts),
+        ["target \"hook\" had events dropped as too large in the last 24 hours"]
+    );
+    facts.now_ms = 25 * 3_600_000;
+    assert!(problems(&facts).is_empty());
+}
+
+#[test]
+fn node_that_sent_no_condition_is_not_taken_for_healthy() {
+    let mut facts = three_nodes();
+    facts.conditions.remove(&2);
+    assert!(problems(&facts)[0].starts_with("could not check node 2"));
+    assert_eq!(free(&facts), Some(300));
+}
