@@ -2,6 +2,7 @@
 
 use std::thread;
 
+use minikv_tests::Poller;
 use serde_json::{Value, json};
 
 use super::process::{fails, ok};
@@ -172,6 +173,44 @@ fn batch_applies_each_write_independently() {
     let done = world.post("/kv/v1/_batch", &json!({"do": many[..1000]}));
     assert_eq!(done.json()["results"].as_array().unwrap().len(), 1000);
     assert_eq!(world.get("/kv/v1/kv/many/999").status, 200);
+}
+
+#[test]
+fn audit_trail_has_one_record_for_each_key_of_a_batch() {
+    let world = World::start(&[]);
+    let put = |name| json!({"put": name, "value": "1"});
+    let delete = |name| json!({"delete": name});
+    let writes = [
+        put("kv/k1"),
+        put("kv/k\t2"),
+        put("missing/k3"),
+        delete("kv/k4"),
+        delete("kv/k5"),
+    ];
+    assert_eq!(
+        world.post("/kv/v1/_batch", &json!({"do": writes})).status,
+        200
+    );
+    let search = || ok(world.dir(), &["audit", "search", "--key", "k*", "--json"]);
+    Poller::within_secs(30)
+        .every_ms(200)
+        .until_blocking("the batch is audited", || search().contains("k5"));
+    let summary = |line: &str| {
+        let record: Value = serde_json::from_str(line).unwrap();
+        json!([
+            record["eventName"],
+            record["requestParameters"]["key"],
+            record["errorCode"].is_null()
+        ])
+    };
+    let expected = json!([
+        ["PutObject", "k1", true],
+        ["PutObject", "k\t2", true],
+        ["PutObject", "k3", false],
+        ["DeleteObject", "k4", true],
+        ["DeleteObject", "k5", true],
+    ]);
+    assert_eq!(search().lines().map(summary).collect::<Value>(), expected);
 }
 
 #[test]
