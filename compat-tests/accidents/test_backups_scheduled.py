@@ -21,10 +21,9 @@ from .node import Node
 
 
 @contextmanager
-def schedule(node: Node, destination: Path | str, *options: str) -> Iterator[subprocess.Popen[bytes]]:
-    line = [node.binary, "backup", str(destination), "--every", "3s", "--keep", "2", "--http-endpoint", f"http://{node.http}", *options]
-    environment = node.environment | {"MINIKV_OUTBOUND_ATTEMPTS": "2"}
-    with (node.home / "backup.log").open("w") as log, subprocess.Popen(line, cwd=node.home, env=environment, stdout=log, stderr=log) as process:
+def schedule(node: Node, destination: Path | str, *options: str, every: str = "3s") -> Iterator[subprocess.Popen[bytes]]:
+    line = [node.binary, "backup", str(destination), "--every", every, "--keep", "2", "--http-endpoint", f"http://{node.http}", *options]
+    with (node.home / "backup.log").open("w") as log, subprocess.Popen(line, cwd=node.home, env=node.environment, stdout=log, stderr=log) as process:
         try:
             yield process
         finally:
@@ -138,9 +137,18 @@ def schedule_survives_kills_of_itself_and_the_server(lab: Lab) -> None:
 
 
 @case(quick=False)
+def restarts_do_not_push_out_older_backups(lab: Lab) -> None:
+    node = store(lab)
+    for expected in "verified", "the next backup is due":
+        with schedule(node, "vault", every="1h"):
+            logs(lab, expected)
+    assert len(node.command("backup", "vault", "--list")) == 1
+
+
+@case(quick=False)
 def schedule_outlasts_an_outage_of_its_bucket(lab: Lab) -> None:
     node, other = store(lab), store(lab)
-    node.environment |= {"MINIKV_BACKUP_ACCESS_KEY": ACCESS, "MINIKV_BACKUP_SECRET_KEY": SECRET}
+    node.environment |= {"MINIKV_BACKUP_ACCESS_KEY": ACCESS, "MINIKV_BACKUP_SECRET_KEY": SECRET, "MINIKV_OUTBOUND_ATTEMPTS": "2"}
     with schedule(node, "s3://data/vault", "--store-endpoint", f"http://{other.s3}"):
         logs(lab, "verified")
         other.kill()
@@ -176,7 +184,7 @@ def newer_store_is_refused_and_released(lab: Lab) -> None:
             self.end_headers()
             self.wfile.write(b'{"id": "7", "paused_ms": 0, "store": {"cluster": "0", "cluster_version": 999, "groups": []}}')
 
-        do_GET = do_POST = do_DELETE = respond  # noqa: N815
+        do_GET = do_POST = do_DELETE = respond
 
     node = lab.node()
     with HTTPServer(("127.0.0.1", int(node.http.rpartition(":")[2])), NewerServer) as server:

@@ -26,13 +26,15 @@ fn malformed(cause: &serde_json::Error) -> KvError {
 /// Also returns the row's revision.
 async fn load(state: &HttpState) -> Result<(BackupRecord, u64), KvError> {
     let kv = state.probes.node().kv();
-    let (record, revision) = match kv.backup_record().await? {
-        Some(row) => (
-            serde_json::from_slice(&row.value).map_err(|cause| malformed(&cause))?,
-            row.revision,
-        ),
-        None => (BackupRecord::default(), 0),
-    };
+    let (mut record, mut revision) = (BackupRecord::default(), 0);
+    if let Some(row) = kv.backup_record().await? {
+        revision = row.revision;
+        match serde_json::from_slice(&row.value) {
+            Ok(stored) => record = stored,
+            // An error here would stop every schedule.
+            Err(error) => tracing::warn!(%error, "the next backup replaces an unreadable record"),
+        }
+    }
     Ok((record.for_store(kv.store_id().await?), revision))
 }
 

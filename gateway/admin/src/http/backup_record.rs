@@ -155,7 +155,10 @@ impl DestinationRecord {
     }
 
     pub fn text(&self, now_ms: u64) -> String {
-        let ago = |ms: u64| span::text(Duration::from_millis(now_ms.saturating_sub(ms)));
+        let ago = |ms: u64| match now_ms.saturating_sub(ms) / 1000 {
+            seconds @ 0..=1 => format!("{seconds}s"),
+            seconds => span::text(Duration::from_secs(seconds)),
+        };
         let verified = match &self.verification {
             Some(last) if last.intact => format!("verified {} ago", ago(last.finished_ms)),
             Some(last) => format!("damage found {} ago", ago(last.finished_ms)),

@@ -7,7 +7,7 @@
 //!
 //! Elsewhere: when runs happen (`schedule`).
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use indicatif::BinaryBytes;
 use minikv_admin::http::backup_record::{BackupEvent, BackupReport, DestinationRecord};
@@ -80,6 +80,22 @@ impl<'a> BackupJob<'a> {
             verified = true;
         }
         self.prune_and_print(&taken, verified).await
+    }
+
+    /// The rest of the interval, if this schedule was healthy before a restart. In any other case a
+    /// run is due, and reports what is wrong.
+    pub async fn time_until_due(&mut self) -> Option<Duration> {
+        let server = self.args.target.connection().ok()?;
+        self.read_record(&server).await.ok()?;
+        let last = self.known.backup.as_ref()?;
+        let names = manifest::names(self.place, FINISHED).await.ok()?;
+        let is_healthy =
+            names.contains(&last.name) && !self.known.failed && !self.known.is_damaged();
+        if !is_healthy || self.known.every_seconds != self.args.every {
+            return None;
+        }
+        let age = Duration::from_millis(clock::wall_ms().abs_diff(last.finished_ms));
+        Duration::from_secs(self.args.every?).checked_sub(age)
     }
 
     /// Returns whether the server keeps a record.
@@ -230,7 +246,7 @@ impl<'a> BackupJob<'a> {
         json["deleted"] = deleted.into();
         json["verified"] = verified.into();
         let mut text = format!(
-            "backup {} is in {place}: {} of objects, {} newly written",
+            "backup {} is in {place}: {} of data, {} newly written",
             backup.name,
             BinaryBytes(backup.bytes()),
             BinaryBytes(taken.written)

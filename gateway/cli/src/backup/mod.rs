@@ -111,7 +111,7 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
         let backup = Manifest::chosen(&place, args.name.as_deref()).await?;
         job.verify(&backup).await?;
         let (name, size) = (&backup.name, BinaryBytes(backup.bytes()));
-        let text = || format!("backup {name} is intact: {size} of objects were read and checked");
+        let text = || format!("backup {name} is intact: {size} of data were read and checked");
         return output.answer(text, || backup.json());
     }
     match args.every.map(Duration::from_secs) {

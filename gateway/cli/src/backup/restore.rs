@@ -117,7 +117,7 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     closed?;
     let (size, dir) = (BinaryBytes(backup.bytes()), dir.display());
     let mut text = format!(
-        "restored backup {name}: {size} of objects
+        "restored backup {name}: {size} of data
 "
     );
     if data_dir.mirror.is_some() {

@@ -2,8 +2,8 @@
 //!
 //! Always true:
 //! * runs never overlap, and missed runs are not made up;
-//! * a run that added a backup is not retried, because the extra backups would push older ones out
-//!   of `--keep`;
+//! * a run that added a backup is not repeated after an error or a restart, because the extra backups
+//!   would push older ones out of `--keep`;
 //! * without `--once`, only a signal or a usage error ends the command.
 
 use std::future::pending;
@@ -42,8 +42,15 @@ pub async fn run(
         pending::<Result<(), Failure>>(),
         "run the same command again to resume"
     ));
-    let mut retries = 0;
+    let (mut retries, mut is_starting) = (0, true);
     let stopped = loop {
+        // After a reboot, the server may be reachable only on a retry.
+        if !once && is_starting {
+            let resumed = Box::pin(wait_until_due(&mut job, output));
+            if let Either::Left((stopped, _)) = select(stop.as_mut(), resumed).await {
+                break stopped;
+            }
+        }
         let began = Instant::now();
         let result = match select(stop.as_mut(), Box::pin(run_and_report(&mut job))).await {
             Either::Left((stopped, run)) => {
@@ -51,6 +58,7 @@ pub async fn run(
             }
             Either::Right((result, _)) => result,
         };
+        is_starting &= !job.has_begun;
         let is_retried = result.as_ref().is_err_and(|failure| {
             !job.has_copied
                 && (!once || (failure.exit == Exit::Unavailable && retries < STARTUP_RETRIES))
@@ -78,6 +86,15 @@ pub async fn run(
     };
     // A signal is how a service normally ends.
     if once { stopped } else { Ok(()) }
+}
+
+async fn wait_until_due(job: &mut BackupJob<'_>, output: Output) {
+    if let Some(delay) = job.time_until_due().await {
+        if !output.json {
+            note(format!("the next backup is due in {}", span::text(delay)));
+        }
+        tokio::time::sleep(delay).await;
+    }
 }
 
 async fn run_and_report(job: &mut BackupJob<'_>) -> Result<(), Failure> {

@@ -14,6 +14,9 @@ use crate::client::body::CallBody;
 use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
+/// Part of a node's error once it has lost the snapshot. The status is 503, but no retry can succeed.
+const ENDED: &str = "does not hold this backup any more";
+
 pub struct BackupSource {
     client: CliClient,
     pub begun: BackupBegun,
@@ -75,7 +78,8 @@ impl BackupSource {
             to,
             ..Read::default()
         };
-        self.read(of, read, call(Method::POST)).await
+        self.retried(async || self.read(of, read.clone()).await)
+            .await
     }
 
     /// Returns and verifies a non-empty prefix of these items.
@@ -84,9 +88,7 @@ impl BackupSource {
         // Older nodes reject piece names. After any failure, request whole payloads; that request
         // reports a persistent error.
         if pieces.iter().any(Option::is_some)
-            && let Ok(items) = self
-                .verified(of, names.clone(), call(Method::POST).once())
-                .await
+            && let Ok(items) = self.verified(of, names.clone()).await
         {
             return Ok(items);
         }
@@ -95,7 +97,7 @@ impl BackupSource {
             .zip(&pieces)
             .map(|(name, piece)| piece.map_or_else(|| name.clone(), |piece| piece.payload_name()));
         let mut items = self
-            .verified(of, whole.collect(), call(Method::POST))
+            .retried(async || self.verified(of, whole.clone().collect()).await)
             .await?;
         for ((item, piece), name) in items.iter_mut().zip(pieces).zip(names) {
             if let Some(piece) = piece {
@@ -110,17 +112,26 @@ impl BackupSource {
         Ok(items)
     }
 
-    async fn verified(
-        &self,
-        of: &BackedUpGroup,
-        names: Vec<Bytes>,
-        call: ClientCall,
-    ) -> Result<Vec<Item>, Failure> {
+    async fn retried<T>(&self, read: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+        let mut backoff = self.client.backoff();
+        loop {
+            let failure = match read().await {
+                Err(failure) if !failure.what.contains(ENDED) => failure,
+                result => return result,
+            };
+            match failure.retry {
+                Some(cause) if backoff.retry(cause).await => {}
+                _ => return Err(failure),
+            }
+        }
+    }
+
+    async fn verified(&self, of: &BackedUpGroup, names: Vec<Bytes>) -> Result<Vec<Item>, Failure> {
         let read = Read {
             items: names.clone(),
             ..Read::default()
         };
-        let items = self.read(of, read, call).await?.items;
+        let items = self.read(of, read).await?.items;
         let is_right = |(item, name): (&Item, &Bytes)| {
             item.name == name && item.bytes.as_deref().map_or(0, crc64) == item.crc64
         };
@@ -130,15 +141,10 @@ impl BackupSource {
         }
     }
 
-    async fn read(
-        &self,
-        of: &BackedUpGroup,
-        mut read: Read,
-        call: ClientCall,
-    ) -> Result<Answer, Failure> {
+    async fn read(&self, of: &BackedUpGroup, mut read: Read) -> Result<Answer, Failure> {
         (read.group, read.node) = (of.group, of.node);
         let body = CallBody::Bytes(read.encode_to_vec().into());
-        let call = call.part(&self.begun.id).part("read");
+        let call = call(Method::POST).part(&self.begun.id).part("read").once();
         let (_, answer) = self.client.send(call.content(body, None)).await?;
         Answer::decode(answer).map_err(|_| changed_on_its_way())
     }
