@@ -26,6 +26,19 @@ soon "${compose[@]}" exec -T minikv minikv env >env
 say "compose.app.yaml: the declared key writes to the declared bucket"
 down
 
+project saved compose.yaml compose.backup.yaml
+export BACKUP_DIR=$PWD/vault BACKUP_EVERY=3s
+install -d -o 65532 -g 65532 vault
+up
+has_backups() { [ "$(find vault -path '*/backups/*.zst' | wc -l)" -ge "$1" ]; }
+soon has_backups 1
+"${compose[@]}" restart --no-deps minikv >/dev/null 2>&1
+soon has_backups $(($(find vault/backups -type f | wc -l) + 2))
+grep -q 'to /backup, verified' <("${compose[@]}" exec -T minikv minikv doctor)
+stop
+say "compose.backup.yaml: backups continue after the server restarts"
+down
+
 project one compose.yaml
 started=$(now)
 up

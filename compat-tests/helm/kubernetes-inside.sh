@@ -70,7 +70,11 @@ printf '#include <unistd.h>\nint main(void) { for (;;) pause(); }\n' | gcc -stat
 printf 'FROM scratch\nCOPY pause /\nENTRYPOINT ["/pause"]\n' | docker build -q -f - -t minikv-pause:1 pause >/dev/null 2>&1
 version=$(sed -n 's/^appVersion: *"\?\([^"]*\)"\?$/\1/p' "$chart/Chart.yaml")
 docker tag minikv "minikv:$version"
-docker save minikv-pause:1 "minikv:$version" >images.tar
+# For the tunnel of backups.
+install -D "$(command -v kubectl)" kubectl/usr/bin/kubectl
+for library in $(ldd kubectl/usr/bin/kubectl 2>/dev/null | grep -oE '/[^ ]+' || true); do install -D "$library" "kubectl$library"; done
+tar -C kubectl -c . | docker import --change 'ENV PATH=/usr/bin' - kubectl:1 >/dev/null
+docker save kubectl:1 minikv-pause:1 "minikv:$version" >images.tar
 soon ctr --address containerd.sock --namespace k8s.io images import images.tar >soon-output.log
 
 openssl genrsa -out accounts.key 2048 2>/dev/null
@@ -84,11 +88,12 @@ END
 export KUBECONFIG=$PWD/kubeconfig HOME=$PWD
 run etcd --data-dir etcd
 run kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $address --cert-dir certificates \
-  --service-cluster-ip-range 10.97.0.0/24 --authorization-mode AlwaysAllow --token-auth-file tokens \
+  --service-cluster-ip-range 10.97.0.0/24 --authorization-mode RBAC --token-auth-file tokens \
   --service-account-issuer https://kubernetes.default.svc --service-account-key-file accounts.key \
   --service-account-signing-key-file accounts.key --kubelet-preferred-address-types InternalIP
 soon kubectl get --raw /readyz >soon-output.log
-run kube-controller-manager --kubeconfig kubeconfig --service-account-private-key-file accounts.key --leader-elect=false
+run kube-controller-manager --kubeconfig kubeconfig --service-account-private-key-file accounts.key --leader-elect=false \
+  --root-ca-file certificates/apiserver.crt
 run kube-scheduler --kubeconfig kubeconfig --leader-elect=false
 run kube-proxy --kubeconfig kubeconfig --hostname-override node --conntrack-max-per-core 0 --cluster-cidr 10.98.0.0/24
 cat >kubelet.yaml <<END
@@ -111,7 +116,7 @@ soon kubectl wait --for condition=Ready node/node --timeout 1s >soon-output.log
 say "a Kubernetes $(kubectl version -o json | sed -n 's/.*"gitVersion": "\(.*\)".*/\1/p' | tail -1) runs"
 
 kubectl create namespace objects >/dev/null
-for number in 0 1 2; do
+for number in 0 1 2 3; do
   mkdir "disks/$number"
   kubectl create -f - >/dev/null <<END
 apiVersion: v1
@@ -165,4 +170,12 @@ kubectl rollout status statefulset/store-minikv --timeout 4m >/dev/null
 aws s3 cp --only-show-errors s3://photos/file back
 cmp file back
 say "all nodes are replaced one by one in $(($(now) - started)) s, and the file still exists"
+for tls in false true; do
+  helm upgrade store "$chart" --namespace objects --reuse-values --wait --timeout 4m \
+    --set "tls.auto=$tls,backup.enabled=true,backup.size=1Gi,backup.kubectlImage=kubectl:1" >notes
+  kubectl create job "backup-$tls" --from cronjob/store-minikv-backup >/dev/null
+  kubectl wait --for condition=Complete "job/backup-$tls" --timeout 3m >/dev/null ||
+    { kubectl logs --all-containers "job/backup-$tls" >&2; false; }
+  say "the CronJob takes a backup with tls.auto=$tls: $(kubectl logs -c backup "job/backup-$tls" | tail -1)"
+done
 echo "$passed passed, 0 failed"

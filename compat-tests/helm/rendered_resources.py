@@ -13,8 +13,8 @@ import yaml
 
 Resource = dict[str, Any]
 
-# Defined by the Prometheus operator, not by Kubernetes.
-WITHOUT_SCHEMA = {"ServiceMonitor"}
+# Defined by the Prometheus operator and cert-manager, not by Kubernetes.
+WITHOUT_SCHEMA = {"Certificate", "ServiceMonitor"}
 ALERTS = Path(__file__).resolve().parents[2] / "docker/observability/alerts.yml"
 YEAR_SECONDS = 365 * 86400
 
@@ -49,6 +49,31 @@ def every_drive_has_a_volume(nodes: Resource, resources: list[Resource]) -> None
     assert [mounts[claim] for claim in claims] == [f"/data{number + 1}" for number in range(len(claims))], f"a drive is not mounted: {mounts}"
 
 
+def custom_values_add_to_the_defaults(nodes: Resource, resources: list[Resource]) -> None:
+    labels, pod = nodes["spec"]["template"]["metadata"]["labels"], nodes["spec"]["template"]["spec"]
+    if "priorityClassName" not in pod:
+        return
+    selector, server = nodes["spec"]["selector"], container(resources)
+    assert (selector["matchLabels"] | {"tier": "data", "team": "storage"}).items() <= labels.items(), labels
+    assert set(pod["affinity"]) == {"nodeAffinity", "podAntiAffinity"}
+    assert pod["topologySpreadConstraints"][0]["labelSelector"] == selector
+    assert [pod["securityContext"].get(key) for key in ("runAsUser", "fsGroup", "runAsNonRoot")] == [None, 0, True]
+    assert server["securityContext"]["readOnlyRootFilesystem"] is False
+    assert [one.get("value") for one in server["env"] if one["name"] == "MINIKV_ZONE"] == ["east"]
+    assert len(server["envFrom"]) == 2 and server["volumeMounts"][-1]["name"] == pod["volumes"][-1]["name"] == "scratch"
+
+
+def services_do_not_select_the_check(job: Resource, resources: list[Resource]) -> None:
+    labels = job["spec"]["template"]["metadata"]["labels"].items()
+    assert not any(one["spec"]["selector"].items() <= labels for one in resources if one["kind"] == "Service")
+
+
+def nodes_use_the_certificate(certificate: Resource, resources: list[Resource]) -> None:
+    (nodes,) = (resource for resource in resources if resource["kind"] == "StatefulSet")
+    assert {"name": "tls", "secret": {"secretName": certificate["spec"]["secretName"]}} in nodes["spec"]["template"]["spec"]["volumes"]
+    assert container(resources)["readinessProbe"]["httpGet"]["scheme"] == "HTTPS"
+
+
 def job_label_matches_the_alerts(monitor: Resource, resources: list[Resource]) -> None:
     selector = monitor["spec"]["selector"]["matchLabels"].items()
     (service,) = (one["metadata"] for one in resources if one["kind"] == "Service" and selector <= one["metadata"]["labels"].items())
@@ -66,9 +91,22 @@ def ingress_passes_large_uploads(ingress: Resource, resources: list[Resource]) -
     assert annotations.get("nginx.ingress.kubernetes.io/backend-protocol", "HTTP") == scheme, f"the ingress does not use {scheme} to reach the nodes"
 
 
+def backup_is_private_and_is_no_node(job: Resource, resources: list[Resource]) -> None:
+    pod = job["spec"]["jobTemplate"]["spec"]["template"]
+    has_tls = container(resources)["readinessProbe"]["httpGet"]["scheme"] == "HTTPS"
+    address = "https://store-minikv.objects.svc" if has_tls else "http://127.0.0.1"
+    assert f"--http-endpoint={address}:9001" in pod["spec"]["containers"][0]["args"], "the server would reject the backup"
+    assert ("initContainers" in pod["spec"]) == pod["spec"]["automountServiceAccountToken"] != has_tls, "exactly a job without TLS needs a tunnel"
+    for service in (one for one in resources if one["kind"] == "Service"):
+        assert not service["spec"]["selector"].items() <= pod["metadata"]["labels"].items(), "a service selects the backup's pod"
+
+
 CHECKS: dict[str, list[Callable[[Resource, list[Resource]], None]]] = {
-    "StatefulSet": [startup_probe_outlasts_any_recovery, every_drive_has_a_volume],
+    "StatefulSet": [startup_probe_outlasts_any_recovery, every_drive_has_a_volume, custom_values_add_to_the_defaults],
+    "Job": [services_do_not_select_the_check],
+    "Certificate": [nodes_use_the_certificate],
     "ServiceMonitor": [job_label_matches_the_alerts],
+    "CronJob": [backup_is_private_and_is_no_node],
     "Ingress": [ingress_passes_large_uploads],
 }
 

@@ -46,6 +46,15 @@ systemctl start minikv
 [ "$(user get hello)" = hello ]
 say "a copy of the directory is restored, and a key is rotated while the server is stopped"
 
+[ "$(systemctl is-enabled minikv-backup.timer)" = disabled ]
+echo BACKUP_DESTINATION=/srv/scheduled >/etc/minikv/backup.env
+systemctl enable --now minikv-backup.timer
+systemctl start minikv-backup
+grep -q 'to /srv/scheduled, verified' <(user doctor)
+rm -r /srv/scheduled
+if systemctl start minikv-backup || [ -e /srv/scheduled ]; then exit 1; fi
+say "the timer's service takes a backup, and fails if the destination has vanished"
+
 minikv backup vault --data-dir /var/lib/minikv
 systemctl stop minikv
 mv /var/lib/private/minikv /var/lib/private/minikv.old
@@ -62,6 +71,7 @@ dpkg -r minikv
 ! systemctl is-active -q minikv && [ ! -e /usr/bin/minikv ]
 dpkg -i minikv.deb
 [ "$(user get hello)" = hello ] && grep -q 9100 /etc/minikv/minikv.toml
+systemctl is-active -q minikv-backup.timer
 say "data and settings survive removal and reinstallation"
 dpkg -P minikv && [ -d /var/lib/private/minikv/log ] && [ ! -e /etc/minikv/minikv.toml ]
 say "a purge removes the settings and keeps the data"

@@ -1,0 +1,27 @@
+# Adds a backup every six hours to a single node (docs/backup.md):
+#
+#   sudo install -d -o 65532 -g 65532 /mnt/backup/minikv
+#   BACKUP_DIR=/mnt/backup/minikv docker compose -f docker/compose.yaml -f docker/compose.backup.yaml up -d --build
+#
+# For another S3 store, replace /backup in `command` with s3://BUCKET/PREFIX, set MINIKV_BACKUP_*, and remove the second volume.
+services:
+  backup:
+    image: minikv
+    pull_policy: never
+    command: [backup, /backup, --every, "${BACKUP_EVERY:-6h}", --keep, "${BACKUP_KEEP:-28}", --data-dir, /data]
+    restart: unless-stopped
+    depends_on: [minikv]
+    # Without TLS, backups must be local, so this uses the port published at 127.0.0.1:9001. If you publish another, add --http-endpoint.
+    # Sharing the server's network instead would cut this container off whenever the server restarts.
+    network_mode: host
+    volumes:
+      - data:/data:ro # for the root key
+      - type: bind
+        source: ${BACKUP_DIR:?a directory on another disk}
+        target: /backup
+        bind: { create_host_path: false }
+    # The image's check is for servers. `minikv status` shows the last backup.
+    healthcheck: { disable: true }
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
