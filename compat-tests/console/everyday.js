@@ -32,6 +32,8 @@ await test("a user sees the buckets that its policies allow, and no others", asy
     ["reader", [allow(["s3:ListBucket", "s3:GetObject"], ["family", "family/*"]), allow(["s3:ListAllMyBuckets", "s3:GetBucketLocation"], ["*"])], ["family"]],
     ["jpegs", [allow("s3:GetObject", ["fam*/*.jpg"])], ["family"]],
     ["except", [allow("s3:*", ["family"]), allow("s3:ListBucket", ["family"], { Effect: "Deny", Condition: { StringNotLike: { "s3:prefix": "home/*" } } })], ["family"]],
+    ["uploader", [allow("s3:PutObject", ["*"]), allow("s3:ListBucket", ["fam*"])], ["family"]],
+    ["blind", [allow("s3:*", ["*", "family"]), allow("s3:ListAllMyBuckets", ["*"], { Effect: "Deny" })], ["family"]],
     ["teams", [allow("s3:*", ["team-*"])], ["team-a", "team-b"]],
     ["denied", [allow("s3:*", ["team-*"]), allow("s3:*", ["team-b"], { Effect: "Deny" })], ["team-a"]],
   ]) {
@@ -95,7 +97,7 @@ await test("a bucket is granted to a new user, made writable and revoked", async
   await press("Revoke family");
   await page.locator("section:focus").waitFor();
   await guest.getByRole("link", { name: "Buckets" }).first().click();
-  await sees("You do not have access to any buckets", guest);
+  await sees("Ask your administrator for access", guest);
 });
 
 await test("a group's bucket reaches its members, and revoking names the access that remains", async () => {
@@ -109,7 +111,7 @@ await test("a group's bucket reaches its members, and revoking names the access 
   await admin("PUT", "/admin/v1/buckets/team-a/access?user=anna&level=read-write");
   await visit("users?user=anna&tenant=default");
   await press("Revoke team-a");
-  await sees("Other policies still give access");
+  await sees("Other policies may still allow access");
 });
 
 await test("the last use of a key is the same day in every time zone", async () => {

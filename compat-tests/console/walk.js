@@ -454,7 +454,9 @@ await step(other, "a read-only user sees no write actions, on a phone in dark mo
 const writer = await open();
 await step(writer, "a write-only user can upload files but not list them", async () => {
   await signIn(writer, await user(page, "camera", "writeonly"));
-  await writer.getByRole("link", { name: "photos" }).click();
+  await writer.getByRole("button", { name: "Open by name" }).click();
+  await writer.getByLabel("Bucket name").fill("photos");
+  await writer.getByRole("button", { name: "Open", exact: true }).click();
   await writer.getByText("You can upload objects but not list them").waitFor();
   writeFileSync(`${scratch}/small.bin`, "7");
   writeFileSync(`${scratch}/film.bin`, Buffer.alloc(17 << 20, 7));

@@ -29,8 +29,8 @@ export async function setGrant({ kind, name, tenant }, bucket, level) {
   const url = path`/admin/v1/buckets/${bucket}/access?${kind}=${name}&tenant=${tenant}`;
   const { other_policies: others } = await (level ? ask("PUT", url + path`&level=${level}`) : ask("DELETE", url));
   const done = level ? `Granted ${name} ${level} access to "${bucket}".` : `Revoked the grant of "${bucket}" to ${name}.`;
-  if (others.length === 0 || level === "read-write") tell(done);
-  else tellError(`${done} Other policies still give access: ${others.join(", ")}.`);
+  if (others.length === 0) tell(done);
+  else tellError(`${done} Other policies may still allow ${level ? "writing" : "access"}: ${others.join(", ")}.`);
 }
 
 /**

@@ -140,7 +140,10 @@ export function Deleted({ bucket, prefix, mayRestore }) {
   const action = (/** @type {Entry} */ entry) =>
     html`<button class="button" disabled=${busy} aria-label=${`Restore ${visible(entry.key.slice(prefix.length))}`} onClick=${() => start([entry])}>Restore</button>`;
   return html`<div class="tools"><span>Deleted objects, and folders that contain them</span><${ListingStatus} listing=${listing} isFiltered /></div>
-    ${isReplicated &&
+    ${!mayRestore &&
+    html`<p>You do not have permission to remove delete markers. To get objects back, <a href=${link("buckets", `${bucket}/${prefix}`, { show: "rewind" })}>go to an earlier point in time</a>.</p>`}
+    ${mayRestore &&
+    isReplicated &&
     html`<p>Restoring here does not restore the bucket's replicas. To include them, <a href=${link("buckets", `${bucket}/${prefix}`, { show: "rewind" })}>restore to a point in time</a>.</p>`}
     ${selection.items.length > 0 &&
     html`<${SelectionBar} selection=${selection} offersFolder=${!listing.isComplete}><button class="button primary" disabled=${busy} onClick=${() => start(selection.items)}>Restore</button><//>`}

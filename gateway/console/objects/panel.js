@@ -1,11 +1,11 @@
 // The side panel for one object: preview, properties, tags, versions and actions.
 
-import { html, useEffect, useRef, useState } from "../vendor/htm-preact.js";
+import { html, useEffect, useState } from "../vendor/htm-preact.js";
 import { baseName, bytes, exactTime, visible } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { link } from "../lib/route.js";
 import { downloadObject, readHead, sign, versionQuery } from "../lib/s3.js";
-import { Failure, Loading, Menu, Properties, Tag, useLoad, useWork } from "../lib/ui.js";
+import { Failure, Loading, Menu, PanelHeader, Properties, Tag, useLoad, useWork } from "../lib/ui.js";
 import { whenUploaded } from "../lib/uploads.js";
 import { ObjectLock } from "./lock.js";
 import { Metadata } from "./metadata.js";
@@ -45,10 +45,8 @@ export function ObjectPanel({ bucket, name, can, session, close, changed, act })
   };
   useEffect(() => whenUploaded((of, key) => of === bucket && key === name && refresh()), []);
   const [mayWrite, mayDelete] = [can.includes("s3:PutObject"), can.includes("s3:DeleteObject")];
-  const title = useRef(/** @type {HTMLElement | null} */ (null));
   const [, run] = useWork();
   useEffect(() => {
-    title.current?.focus({ preventScroll: true });
     const escape = (/** @type {KeyboardEvent} */ event) => {
       if (event.key === "Escape" && !document.querySelector("dialog[open]")) close();
     };
@@ -66,10 +64,7 @@ export function ObjectPanel({ bucket, name, can, session, close, changed, act })
       tab.location.replace(url);
     });
   return html`<aside class="panel" aria-label=${visible(name)}>
-    <header>
-      <h2 ref=${title} tabindex="-1">${visible(baseName(name))}</h2>
-      <button class="quiet" aria-label="Close" onClick=${close}><${Icon} name="close" /></button>
-    </header>
+    <${PanelHeader} title=${visible(baseName(name))} close=${close} />
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!head && !error && html`<${Loading} />`}
     ${head &&
     html`${version && html`<p><${Tag} text="Noncurrent version" /></p>`}

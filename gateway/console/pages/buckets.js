@@ -110,7 +110,7 @@ function Buckets({ session }) {
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
     ${data?.length === 0 &&
     html`<${Empty} title="No buckets yet" icon="buckets">
-      <p>${mayCreate ? "Buckets are containers for objects. Create one to get started." : "You do not have access to any buckets. Contact your administrator."}</p>
+      <p>${mayCreate ? "Buckets are containers for objects. Create one to get started." : "Ask your administrator for access to a bucket, or open one by name."}</p>
       ${create}
     <//>`}
     ${found && found.length > 0 && html`<${Table} buckets=${found} />`}

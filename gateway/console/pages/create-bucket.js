@@ -16,6 +16,7 @@ export function CreateBucket({ session, close, reload }) {
   const [locks, setLocks] = useState(false);
   // If a setting fails, the dialog stays open to correct it.
   const [created, setCreated] = useState(false);
+  const [isVersioned, setVersioned] = useState(false);
   /** @type {import("../lib/dialogs.js").Submit} */
   const send = async (fields) => {
     const { name } = fields;
@@ -31,7 +32,7 @@ export function CreateBucket({ session, close, reload }) {
       reload();
       throw new Error(`Created bucket "${name}", but could not set its ${setting}: ${cause.message}`);
     };
-    if (fields.versioning) await setVersioning(name, true).catch(failed("versioning"));
+    if (fields.versioning) await setVersioning(name, true).then(() => setVersioned(true), failed("versioning"));
     if (locks) await writeConfiguration(name, OBJECT_LOCK, lockConfiguration(fields)).catch(failed("default retention"));
     if (quota !== undefined) await ask("PUT", path`/admin/v1/quotas/buckets/${name}?bytes=${quota}`).catch(failed("quota"));
     tell(`Created bucket "${name}".`);
@@ -40,7 +41,7 @@ export function CreateBucket({ session, close, reload }) {
   return html`<${Form} title="Create bucket" action=${created ? "Save" : "Create"} close=${close} send=${send}>
     <${TextField} label="Bucket name" name="name" hint="Use 3 to 63 lowercase letters, numbers, hyphens and periods." required minlength="3" maxlength="63" pattern="[a-z0-9][a-z0-9.\\-]+[a-z0-9]" readonly=${created} autofocus />
     <div class="field">
-      <${Checkbox} key=${String(locks)} label="Versioning" name="versioning" hint="Keep overwritten and deleted objects so that you can restore them." checked=${locks} disabled=${locks} />
+      <${Checkbox} key=${String(locks)} label="Versioning" name="versioning" hint="Keep overwritten and deleted objects so that you can restore them." checked=${locks} disabled=${locks || isVersioned} />
       <${Checkbox} label="Object Lock" name="lock" hint="Allow retention periods and legal holds. This cannot be turned off later." disabled=${created} onChange=${(/** @type {any} */ event) => setLocks(event.target.checked)} />
     </div>
     ${locks && html`<${RetentionFields} retention=${{}} />`}

@@ -7,7 +7,7 @@ import { Grants } from "../lib/grants.js";
 import { Icon } from "../lib/icons.js";
 import { AttachedPolicies, Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
 import { go, link } from "../lib/route.js";
-import { Empty, Failure, Field, Head, Loading, Switch, Tag, tell, useLoad, useWork } from "../lib/ui.js";
+import { Empty, Failure, Field, Head, Loading, PanelHeader, Switch, Tag, tell, useLoad, useWork } from "../lib/ui.js";
 
 /** @typedef {{ name: string, tenant: string, enabled: boolean, policies: string[], members: string[] }} Group */
 /** @typedef {import("../lib/permissions.js").Policy} Policy */
@@ -53,10 +53,7 @@ function GroupPanel({ group, users, policies, session, reload }) {
     go(link("groups"));
   };
   return html`<aside class="panel" aria-label=${name}>
-    <header>
-      <h2>${name}</h2>
-      <button class="quiet" aria-label="Close" onClick=${() => go(link("groups"))}><${Icon} name="close" /></button>
-    </header>
+    <${PanelHeader} title=${name} close=${() => go(link("groups"))} />
     <${Switch} on=${group.enabled} disabled=${busy} label="Apply the group's policies" change=${(/** @type {boolean} */ on) => run(() => change("POST", on ? "/enable" : "/disable"))} />
     <${Grants} holder=${{ kind: "group", name, tenant }} policies=${group.policies} mayChange session=${session} reload=${reload} />
     <section>

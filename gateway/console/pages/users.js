@@ -9,7 +9,7 @@ import { Icon } from "../lib/icons.js";
 import { Keys, NewKey, Secret } from "../lib/keys.js";
 import { AttachedPolicies, Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
 import { go, link } from "../lib/route.js";
-import { Empty, Failure, Field, Head, Loading, Switch, Tag, tell, tellError, useLoad, useWork } from "../lib/ui.js";
+import { Empty, Failure, Field, Head, Loading, PanelHeader, Switch, Tag, tell, tellError, useLoad, useWork } from "../lib/ui.js";
 
 /** @typedef {import("../lib/permissions.js").User} User */
 /** @typedef {import("../lib/permissions.js").Policy} Policy */
@@ -94,10 +94,7 @@ function UserPanel({ user, policies, session, close, reload, show }) {
     await reload();
   };
   return html`<aside class="panel" aria-label=${name}>
-    <header>
-      <h2>${name}</h2>
-      <button class="quiet" aria-label="Close" onClick=${close}><${Icon} name="close" /></button>
-    </header>
+    <${PanelHeader} title=${name} close=${close} />
     ${mayChange ? html`<${Switch} on=${user.enabled} disabled=${busy} label="Allow sign-in and API requests" change=${turn} />` : html`<p class="soft">You cannot modify ${name} because this user has permissions that you do not have.</p>`}
     <${Grants} holder=${{ kind: "user", name, tenant }} policies=${user.policies} mayChange=${mayChange} session=${session} reload=${reload} />
     <section>

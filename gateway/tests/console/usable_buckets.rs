@@ -54,6 +54,11 @@ fn user_is_shown_only_the_buckets_and_folders_that_it_may_use() {
         .map(|one| one["name"].as_str().unwrap())
         .collect();
     assert_eq!(names, ["drop", "homes", "team-a"]);
+    let writer = Page::sign_in(&server, &user(&home, "camera", "writeonly"));
+    assert_eq!(
+        writer.ask("GET", "/console/v1/buckets", "").json(),
+        json!({ "buckets": [] })
+    );
     for (bucket, folders) in [
         ("homes", json!(["home/anna/"])),
         ("drop", json!(["in/"])),

@@ -8,7 +8,7 @@
 use minikv_base::env::task;
 use minikv_cluster::kv::{DirectoryPage, ListWindow};
 use minikv_model::auth::caller::Caller;
-use minikv_model::auth::permit::BucketRules;
+use minikv_model::auth::permit::{AccessTarget, Action, BucketRules, Decision, Reason, decide};
 use minikv_model::auth::usable::{BucketView, named_buckets};
 
 use crate::ops::authorize::{self, BucketVisibility};
@@ -28,7 +28,13 @@ pub async fn usable_bucket_page(
     let (service, listed) = authorize::open_browsing(ctx, caller).await?;
     let (caller, kv) = (service.caller(), service.store().kv());
     let failed = |error| OpError::kv(error, "", "");
+    let named = named_buckets(caller);
+    let (may_use_any, may_discover) = (may_use_any_bucket(caller), !is_listing_denied(caller));
     let is_usable = |bucket: &Bucket| {
+        // A policy for every bucket, such as `writeonly`, must not reveal every name.
+        if may_use_any && !named.contains(own_name(&bucket.name)) {
+            return may_discover && service.may(Action::ListBucket, bucket);
+        }
         view(caller, bucket, &service.rules_of(bucket)).is_some_and(|view| view.is_usable())
     };
     let shown = |bucket: Bucket| Bucket {
@@ -56,11 +62,11 @@ pub async fn usable_bucket_page(
             task::yield_now().await;
         }
     }
-    for name in named_buckets(caller) {
-        if items.iter().any(|bucket| bucket.name == name) {
+    for name in &named {
+        if items.iter().any(|bucket| bucket.name == *name) {
             continue;
         }
-        if let Some(bucket) = find(ctx, caller, &name).await?
+        if let Some(bucket) = find(ctx, caller, name).await?
             && bucket.tenant != caller.tenant
             && is_usable(&bucket)
         {
@@ -68,6 +74,29 @@ pub async fn usable_bucket_page(
         }
     }
     Ok(DirectoryPage::last(items))
+}
+
+fn may_use_any_bucket(caller: &Caller) -> bool {
+    let any = BucketView {
+        caller,
+        name: "*",
+        tenant: caller.tenant,
+        owner: "*",
+        rules: &BucketRules::default(),
+    };
+    any.is_usable()
+}
+
+/// Whether a Deny statement, rather than the lack of an Allow, withholds ListBuckets.
+fn is_listing_denied(caller: &Caller) -> bool {
+    let target = AccessTarget::Service { bucket: None };
+    let decision = decide(
+        caller,
+        Action::ListAllMyBuckets,
+        &target,
+        Default::default(),
+    );
+    matches!(decision, Decision::Denied(Reason::UserPolicy(..)))
 }
 
 /// The folders below `parent` that policies open to the caller.
