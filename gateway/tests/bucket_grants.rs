@@ -53,6 +53,9 @@ fn grant_covers_one_bucket_and_can_be_lowered_exported_and_revoked() {
         "{revoked}"
     );
     assert_eq!(status("GET", "/demo/a"), 200);
+    cli(dir, "policy detach bucket-read-only+demo --group staff");
+    cli(dir, "bucket revoke demo --group staff");
+    assert!(!cli(dir, "policy ls").contains("+demo"));
     assert_audited(
         dir,
         "--affected ann",

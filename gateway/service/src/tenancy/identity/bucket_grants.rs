@@ -176,7 +176,6 @@ enum GrantStep {
     Done {
         grant: BucketGrant,
         tenant: TenantId,
-        detached: Vec<AccessLevel>,
     },
 }
 
@@ -192,7 +191,6 @@ impl GrantChange<'_> {
     fn plan(&self, view: &IdentityView<'_>) -> Planned<GrantStep> {
         let (tenant, mut grantee) = settled!(Grantee::read(view, self.by, self.holder)?);
         let before = grantee.policies().clone();
-        let mut detached = Vec::new();
         for level in AccessLevel::ALL {
             let name = level.policy_name(self.bucket);
             if Some(level) == self.level {
@@ -205,7 +203,6 @@ impl GrantChange<'_> {
             } else if before.contains(&name) {
                 settled!(may_pass_on(view, self.by, tenant.id, &name)?);
                 grantee.policies().retain(|other| *other != name);
-                detached.push(level);
             }
         }
         let changed = *grantee.policies() != before;
@@ -227,7 +224,6 @@ impl GrantChange<'_> {
             GrantStep::Done {
                 grant,
                 tenant: tenant.id,
-                detached,
             },
         )))
     }
@@ -328,12 +324,14 @@ fn may_allow(policy: &Policy, action: Action, bucket: &str) -> bool {
 /// Deletes the policy of a grant that nothing uses, because it would keep its tenant from being deleted.
 fn delete_if_unused(
     view: &IdentityView<'_>,
+    by: Rights<'_>,
     tenant: TenantId,
     bucket: &str,
     level: AccessLevel,
 ) -> Planned<()> {
     let name = level.policy_name(bucket);
     let is_unused = rows::policy(view, tenant, &name)?.is_some_and(|row| level.is_stored_in(&row, bucket))
+        && may_pass_on(view, by, tenant, &name)?.is_ok()
         && indexes::policy_holder(view, Some(tenant), &name)?.is_none()
         // A provider's claims can name any policy.
         && rows::providers(view)?.iter().all(|(_, row)| row.tenant != tenant.0);
@@ -367,15 +365,13 @@ pub async fn set_bucket_grant(
     };
     loop {
         let step = identities.change(&|view| change.plan(view)).await?;
-        if let GrantStep::Done {
-            grant,
-            tenant,
-            detached,
-        } = step
-        {
-            for level in detached {
+        if let GrantStep::Done { grant, tenant } = step {
+            for level in AccessLevel::ALL
+                .into_iter()
+                .filter(|other| Some(*other) != level)
+            {
                 identities
-                    .change(&|view| delete_if_unused(view, tenant, bucket, level))
+                    .change(&|view| delete_if_unused(view, by, tenant, bucket, level))
                     .await?;
             }
             return Ok(grant);
