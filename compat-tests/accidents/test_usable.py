@@ -50,7 +50,8 @@ def check_promise(node: Node, size: int = 2 * MIB, deletes: bool = False) -> Non
 
 @case(
     quick=False,
-    deletes={"deletes": True},
+    # The estimate can be two segments too high, which must be well under 10% of the space that is left.
+    deletes={"deletes": True, "data_mib": 500},
     mirrored={"sizes": [150] * 6, "data_mib": 0},
     mirrored_unequal={"sizes": [150, 150, 300, 450], "data_mib": 0},
     unequal={"sizes": [60, 60, 120, 120, 200, 300], "data_mib": 100},
