@@ -96,6 +96,9 @@ step_upgrade_with_drives() {
   with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv" --only direct_writes --packing "$CARGO_TARGET_DIR/fe3897d/release/minikv"
 }
 
+step rolling-upgrade full 30 build-c91887e
+step_rolling_upgrade() { with_clients python -m accidents.upgrade "$CARGO_TARGET_DIR/c91887e/release/minikv" "$minikv"; }
+
 # Every pair of drives, and an upgrade from version 0.2 to drives.
 step drive-pairs full 30 build-447e5fb
 step_drive_pairs() {
@@ -242,6 +245,7 @@ step_kubernetes() {
 step chart-scaling full 30 build-c91887e
 step_chart_scaling() {
   local tools=$cache/control-plane work
+  apt_install iptables
   [ -x "$tools/bin/helm" ] ||
     micromamba create -y -q -p "$tools" -c conda-forge kubernetes-{server,client}=1.34.3 kubernetes-helm=3.19.0 etcd >/dev/null
   work=$(mktemp -d)

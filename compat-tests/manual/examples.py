@@ -52,7 +52,8 @@ EXCLUDED = [
     ("operations.md", "journalctl", "needs systemd"),
     ("operations.md", "docker/files.sh", "needs Docker; see compat-tests/containers/run.sh"),
     ("operations.md", "docker compose", "needs Docker; see compat-tests/containers/run.sh"),
-    ("operations.md", "helm install", "needs Kubernetes and a registry"),
+    ("kubernetes.md", "helm install", "needs Kubernetes and a registry"),
+    *(("kubernetes.md", marker, "run by helm/scaling.py") for marker in ["replicas=5", "replicas=3", "delete pvc", "--cascade=orphan"]),
     ("from-minio.md", "docker build", "needs Docker and a registry"),
     ("drives.md", "http://host", "needs four host names, and listens on all interfaces"),
 ]

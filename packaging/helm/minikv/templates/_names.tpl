@@ -14,6 +14,9 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+{{- with omit (.Values.commonLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" "app.kubernetes.io/version" "app.kubernetes.io/managed-by" "helm.sh/chart" }}
+{{ toYaml . }}
+{{- end }}
 {{- end }}
 
 {{- define "minikv.image" -}}
@@ -24,8 +27,19 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{ .Values.rootCredentials.existingSecret | default (printf "%s-root" (include "minikv.name" .)) }}
 {{- end }}
 
+{{/* The Secret with the certificate. Empty without TLS. */}}
+{{- define "minikv.tlsSecret" -}}
+{{- if or .Values.tls.auto (.Values.tls.certManager).issuerRef }}{{ include "minikv.name" . }}-tls
+{{- else }}{{ .Values.tls.existingSecret }}{{ end }}
+{{- end }}
+
+{{/* The Secret with `ca.crt`. Empty if clients use the system's CAs. */}}
+{{- define "minikv.caSecret" -}}
+{{- if or .Values.tls.hasCa (not .Values.tls.existingSecret) }}{{ include "minikv.tlsSecret" . }}{{ end }}
+{{- end }}
+
 {{- define "minikv.scheme" -}}
-{{ ternary "https" "http" (ne .Values.tls.existingSecret "") }}
+{{ ternary "https" "http" (ne (include "minikv.tlsSecret" .) "") }}
 {{- end }}
 
 {{/* Both NGINX controllers limit request bodies to 1 MB by default. Other controllers ignore these annotations. */}}
@@ -33,7 +47,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 nginx.ingress.kubernetes.io/proxy-body-size: "0"
 nginx.ingress.kubernetes.io/proxy-request-buffering: "off"
 nginx.org/client-max-body-size: "0"
-{{- if .Values.tls.existingSecret }}
+{{- if include "minikv.tlsSecret" . }}
 nginx.ingress.kubernetes.io/backend-protocol: HTTPS
 nginx.org/ssl-services: {{ include "minikv.name" . }}
 {{- end }}
@@ -48,14 +62,41 @@ nginx.org/ssl-services: {{ include "minikv.name" . }}
     secretKeyRef: { name: {{ include "minikv.credentials" . }}, key: secret-key }
 {{- end }}
 
+{{/* Takes defaults as YAML, and a map that overrides them. Unlike in `merge`, false and 0 count, and null removes a key. */}}
+{{- define "minikv.override" -}}
+{{- $all := first . | fromYaml }}
+{{- range $key, $value := last . }}
+{{- if kindIs "invalid" $value }}{{ $_ := unset $all $key }}{{ else }}{{ $_ := set $all $key $value }}{{ end }}
+{{- end }}
+{{- toYaml $all }}
+{{- end }}
+
 {{- define "minikv.containerRights" -}}
+{{ include "minikv.override" (list (include "minikv.defaultContainerRights" .) .Values.securityContext) }}
+{{- end }}
+
+{{- define "minikv.podRights" -}}
+{{ include "minikv.override" (list (include "minikv.defaultPodRights" .) .Values.podSecurityContext) }}
+{{- end }}
+
+{{- define "minikv.defaultAffinity" -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "minikv.chosen" . | fromYaml)) }}
+podAntiAffinity:
+  {{- if eq .Values.antiAffinity "hard" }}
+  requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]
+  {{- else }}
+  preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, podAffinityTerm: {{ toJson $term }} }]
+  {{- end }}
+{{- end }}
+
+{{- define "minikv.defaultContainerRights" -}}
 readOnlyRootFilesystem: true
 allowPrivilegeEscalation: false
 capabilities:
   drop: [ALL]
 {{- end }}
 
-{{- define "minikv.podRights" -}}
+{{- define "minikv.defaultPodRights" -}}
 runAsNonRoot: true
 runAsUser: 65532
 runAsGroup: 65532

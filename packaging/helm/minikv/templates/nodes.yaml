@@ -3,6 +3,12 @@
 {{- /* `helm upgrade --reuse-values` from an earlier chart has no `drives`. */}}
 {{- $drives := int (.Values.drives | default dict).count }}
 {{- $kms := .Values.kms | default dict }}
+{{- $tls := include "minikv.tlsSecret" . }}
+{{- $extra := dict }}
+{{- range .Values.extraEnv }}{{ $_ := set $extra .name .value }}{{ end }}
+{{- /* One pod is a cluster that others can join, unless its settings forbid that or arrange it themselves. */}}
+{{- $standalone := regexMatch `(?m)^\s*(fsync\s*=\s*["'][^a]|(advertise-addr|join)\s*=\s*["'][^"'])` (.Values.config | default "") }}
+{{- $standalone = or $standalone (hasKey $extra "MINIKV_ADVERTISE_ADDR") (hasKey $extra "MINIKV_JOIN") (ne ($extra.MINIKV_FSYNC | default "always") "always") }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,7 +23,7 @@ spec:
     matchLabels: {{- include "minikv.chosen" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "minikv.labels" . | nindent 8 }}
+      labels: {{- merge (include "minikv.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations:
         checksum/config: {{ include (print $.Template.BasePath "/config.yaml") . | sha256sum }}
         {{- with .Values.podAnnotations }}
@@ -41,26 +47,23 @@ spec:
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
-      affinity:
-        podAntiAffinity:
-          {{- if eq .Values.antiAffinity "hard" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "minikv.chosen" . | nindent 18 }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {{- include "minikv.chosen" . | nindent 20 }}
-          {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . | quote }}
+      {{- end }}
+      affinity: {{- include "minikv.override" (list (include "minikv.defaultAffinity" .) .Values.affinity) | nindent 8 }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- $default := dict "labelSelector" (dict "matchLabels" (include "minikv.chosen" $ | fromYaml)) | toYaml }}
+        {{- range . }}
+        - {{- include "minikv.override" (list $default .) | nindent 10 }}
+        {{- end }}
+      {{- end }}
       containers:
         - name: minikv
           image: {{ include "minikv.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [server]
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             {{- include "minikv.rootEnvironment" . | nindent 12 }}
             - { name: MINIKV_CONFIG, value: /config/minikv.toml }
@@ -74,20 +77,27 @@ spec:
             {{- if $drives }}
             - { name: MINIKV_DRIVES, value: {{ printf "/data{1...%d}" $drives | quote }} }
             {{- end }}
-            {{- if gt (int .Values.replicas) 1 }}
+            {{- if or (gt (int .Values.replicas) 1) (not $standalone) }}
             - name: POD
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: MINIKV_ADVERTISE_ADDR, value: "$(POD).{{ $domain }}:9002" }
+            {{- if not (hasKey $extra "MINIKV_ZONE") }}
+            # Two nodes on one machine fail together.
+            - name: MINIKV_ZONE
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+            {{- end }}
+            {{- end }}
+            {{- if gt (int .Values.replicas) 1 }}
             {{- $nodes := list }}
             {{- range $number := until (int .Values.replicas) }}
             {{- $nodes = append $nodes (printf "%s-%d.%s:9001" $name $number $domain) }}
             {{- end }}
             - { name: MINIKV_INITIAL_NODES, value: {{ join "," $nodes | quote }} }
-            # Two nodes on one machine fail together.
-            - name: MINIKV_ZONE
-              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+            # Only a new pod may reuse the volumes of a removed node.
+            - name: POD_UID
+              valueFrom: { fieldRef: { fieldPath: metadata.uid } }
             {{- end }}
-            {{- if .Values.tls.existingSecret }}
+            {{- if $tls }}
             - { name: MINIKV_TLS_CERT, value: /tls/tls.crt }
             - { name: MINIKV_TLS_KEY, value: /tls/tls.key }
             {{- end }}
@@ -97,9 +107,17 @@ spec:
             {{- if $kms.caSecret }}
             - { name: MINIKV_VAULT_CACERT, value: /vault-ca/ca.crt }
             {{- end }}
-          {{- with $kms.existingSecret }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- if or $kms.existingSecret .Values.extraEnvFrom }}
           envFrom:
+            {{- with $kms.existingSecret }}
             - secretRef: { name: {{ . | quote }} }
+            {{- end }}
+            {{- with .Values.extraEnvFrom }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           {{- end }}
           ports:
             - { name: s3, containerPort: 9000 }
@@ -114,7 +132,8 @@ spec:
             httpGet: { path: /livez, port: http, scheme: {{ include "minikv.scheme" . | upper }} }
             timeoutSeconds: 5
           readinessProbe:
-            httpGet: { path: /readyz, port: http, scheme: {{ include "minikv.scheme" . | upper }} }
+            # `rollout` lets pod 0 be updated at the right time when the store grows from one pod.
+            httpGet: { path: "/readyz?rollout", port: http, scheme: {{ include "minikv.scheme" . | upper }} }
             periodSeconds: 5
             timeoutSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
@@ -128,11 +147,14 @@ spec:
             {{- if .Values.stateSecret }}
             - { name: state-secret, mountPath: /secrets, readOnly: true }
             {{- end }}
-            {{- if .Values.tls.existingSecret }}
+            {{- if $tls }}
             - { name: tls, mountPath: /tls, readOnly: true }
             {{- end }}
             {{- if $kms.caSecret }}
             - { name: vault-ca, mountPath: /vault-ca, readOnly: true }
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
         - name: config
@@ -141,13 +163,16 @@ spec:
         - name: state-secret
           secret: { secretName: {{ . | quote }} }
         {{- end }}
-        {{- if .Values.tls.existingSecret }}
+        {{- if $tls }}
         - name: tls
-          secret: { secretName: {{ .Values.tls.existingSecret }} }
+          secret: { secretName: {{ $tls }} }
         {{- end }}
         {{- with $kms.caSecret }}
         - name: vault-ca
           secret: { secretName: {{ . | quote }} }
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
