@@ -33,8 +33,8 @@ use crate::group::Group;
 /// For larger values, the cost of a round is small beside that of their bytes.
 pub(crate) const MAX_QUEUED_BYTES: usize = 16 << 10;
 /// Bounds the wait behind a slow or distant group.
-const MAX_COMMIT_WAIT: Duration = Duration::from_millis(15);
-const MAX_LINGER: Duration = Duration::from_millis(5);
+const MAX_COMMIT_WAIT: Duration = Duration::from_millis(30);
+const MAX_LINGER: Duration = Duration::from_millis(10);
 const FIRST_LINGER: Duration = Duration::from_millis(1);
 /// Raft already sends and fsyncs concurrent entries together, so rounds pay off only beyond a few puts.
 const MAX_UNSHARED: usize = 6;
@@ -196,7 +196,7 @@ impl PutQueues {
             let (began, finished) = (clock::now(), round.propose());
             let Some(full) = next else { return };
             _ = clock::timeout(MAX_COMMIT_WAIT, select(finished, pin!(full.notified()))).await;
-            linger = (began.elapsed() / 2).min(MAX_LINGER);
+            linger = began.elapsed().min(MAX_LINGER);
             complete = self.update(bucket, |queue| queue.expect(queue.peak));
         }
     }
