@@ -138,7 +138,7 @@ impl<'a> BackupJob<'a> {
         let newest = manifest::names(place, FINISHED).await?.pop();
         let refuse = |what: String| {
             Err(Failure::new(Exit::NotFound, what).fix(
-                "check the path, and that its disk is mounted; to start a new destination there, take one backup without --every",
+                "check the path, and that its disk is mounted; to start over there, create the directory, run `minikv backup DESTINATION --forget`, and restart the schedule",
             ))
         };
         let mut doubt = None;

@@ -29,6 +29,13 @@ use crate::output::Output;
 const DEAD_AFTER_MS: u64 = 3_600_000;
 const PARALLEL: usize = 8;
 
+/// The position of the oldest backup to keep. Incomplete ones do not count, or a run of them would
+/// push out every backup that still has the missing data.
+fn first_kept(complete: &[bool], keep: NonZeroUsize) -> usize {
+    let mut positions = (0..complete.len()).rev().filter(|at| complete[*at]);
+    positions.nth(keep.get() - 1).unwrap_or(0)
+}
+
 /// Returns the names of the deleted backups. Without `keep` nothing is deleted.
 pub async fn run(
     place: &BackupDestination,
@@ -47,16 +54,18 @@ pub async fn run(
             return Err(failure.fix("take another backup"));
         }
     }
-    let (mut old, mut stores) = (Vec::new(), Vec::new());
+    let (mut old, mut stores, mut complete) = (Vec::new(), Vec::new(), Vec::new());
     for name in manifest::names(place, FINISHED).await? {
-        let store = read(place, &name).await?.store;
-        if name < newest.name && store.cluster == newest.store.cluster {
+        let backup = read(place, &name).await?;
+        if name < newest.name && backup.store.cluster == newest.store.cluster {
             old.push(name);
-            stores.push(store);
+            complete.push(backup.lost() == 0);
+            stores.push(backup.store);
         }
     }
     stores.push(newest.store.clone());
-    let expired = old.len().saturating_sub(keep.get() - 1);
+    complete.push(true);
+    let expired = first_kept(&complete, keep);
     let mut pruned = Vec::new();
     for (at, name) in old.into_iter().enumerate() {
         let file = manifest::file(FINISHED, &name);
@@ -149,6 +158,15 @@ mod tests {
     use minikv_admin::http::backups::BackedUpGroup;
 
     use super::*;
+
+    #[test]
+    fn incomplete_backups_do_not_push_out_complete_ones() {
+        let complete = [true, true, false, false, true];
+        let kept = (1..=4)
+            .filter_map(NonZeroUsize::new)
+            .map(|keep| first_kept(&complete, keep));
+        assert_eq!(Vec::from_iter(kept), [4, 1, 0, 0]);
+    }
 
     fn backup(index: u64) -> BackedUpStore {
         BackedUpStore {

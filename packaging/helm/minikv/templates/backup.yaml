@@ -23,7 +23,8 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      backoffLimit: 2
+      # The command retries by itself. Another run would add a backup.
+      backoffLimit: 0
       template:
         metadata:
           # With the nodes' labels, this pod would join their services and their disruption budget.
