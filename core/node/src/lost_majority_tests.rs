@@ -188,6 +188,8 @@ fn last_of_three_nodes_recovers_the_cluster() {
         let began = clock::now();
         let plan = world.give_up(3, &[1, 2]).await.unwrap();
         assert_eq!((plan.incarnation, plan.survivors), (1, vec![3]));
+        let lost = [1, 2, 3].map(|node| world.node(3).was_declared_lost(node));
+        assert_eq!(lost, [true, true, false]);
         world.check(3, &bucket, 0..12).await;
         world.fill(3, &bucket, 12..24).await;
         let took = began.elapsed();

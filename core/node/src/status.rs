@@ -136,7 +136,10 @@ impl Node {
         if self.transport.is_some() {
             let cluster = match self.in_cluster.load(Ordering::Acquire) {
                 true => Ok(()),
-                false => Err("the cluster is not founded, or has no majority".to_owned()),
+                false => Err(
+                    "this node has not reached a majority of its cluster since it started"
+                        .to_owned(),
+                ),
             };
             let cluster = cluster.and_then(|()| self.majority.check());
             let cluster = self.refused().map_or(cluster, Err);

@@ -63,6 +63,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const LAST_ENTRIES: [u64; 3] = [1, 16, 256];
 
 impl Node {
+    /// Whether a recovery continued without this node, whose disks may then have writes that the cluster lacks.
+    #[doc(hidden)]
+    pub fn was_declared_lost(&self, node: u64) -> bool {
+        let transport = self.transport.as_ref();
+        transport.is_some_and(|transport| transport.boots().refuses(NodeId(node)))
+    }
+
     /// Previews the effect of declaring these nodes lost. Changes nothing.
     pub fn plan_recovery<'a>(
         &'a self,

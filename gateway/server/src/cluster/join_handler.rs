@@ -157,7 +157,7 @@ impl JoinHandler {
             String::new(),
         )?;
         let mut removed = node.cluster().await?;
-        removed.retain(|one| one.state == NodeState::Gone);
+        removed.retain(|one| one.state == NodeState::Gone && !node.was_declared_lost(one.id));
         let said = NodeReport::Member(MemberReport {
             token: made.token,
             nodes: there(&node).await?,

@@ -9,6 +9,10 @@
 {{- /* One pod is a cluster that others can join, unless its settings forbid that or arrange it themselves. */}}
 {{- $standalone := regexMatch `(?m)^\s*(fsync\s*=\s*["'][^a]|(advertise-addr|join)\s*=\s*["'][^"'])` (.Values.config | default "") }}
 {{- $standalone = or $standalone (hasKey $extra "MINIKV_ADVERTISE_ADDR") (hasKey $extra "MINIKV_JOIN") (ne ($extra.MINIKV_FSYNC | default "always") "always") }}
+{{- /* An existing standalone store stays one until it grows: a cluster keeps its keys and raises its version differently. */}}
+{{- with (((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec).template).spec | default (lookup "v1" "Pod" .Release.Namespace (print $name "-0")).spec }}
+{{- $standalone = or $standalone (not (contains "MINIKV_ADVERTISE_ADDR" (toJson .containers))) }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

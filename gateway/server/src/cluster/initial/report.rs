@@ -19,7 +19,7 @@ pub struct MemberReport {
     pub token: String,
     /// The addresses of the members, by ID.
     pub nodes: BTreeMap<u64, String>,
-    /// The nodes whose removal is committed.
+    /// The nodes whose removal is committed, except those that a recovery declared lost.
     #[serde(default)]
     pub removed: Vec<u64>,
     /// The length of the responding node's `initial-nodes`.
