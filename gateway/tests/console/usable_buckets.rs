@@ -59,6 +59,17 @@ fn user_is_shown_only_the_buckets_and_folders_that_it_may_use() {
         writer.ask("GET", "/console/v1/buckets", "").json(),
         json!({ "buckets": [] })
     );
+    let denied = with(allow("s3:ListAllMyBuckets", "*"), "Effect", json!("Deny"));
+    std::fs::write(&file, policy(&[allow("s3:PutObject", "team-*/*"), denied])).unwrap();
+    ok(
+        home.path(),
+        &["policy", "put", "blind", file.to_str().unwrap()],
+    );
+    let blind = Page::sign_in(&server, &user(&home, "ben", "blind"));
+    assert_eq!(
+        blind.ask("GET", "/console/v1/buckets", "").json(),
+        json!({ "buckets": [] })
+    );
     for (bucket, folders) in [
         ("homes", json!(["home/anna/"])),
         ("drop", json!(["in/"])),

@@ -32,7 +32,7 @@ pub async fn usable_bucket_page(
     let (may_use_any, may_discover) = (may_use_any_bucket(caller), !is_listing_denied(caller));
     let is_usable = |bucket: &Bucket| {
         // A policy for every bucket, such as `writeonly`, must not reveal every name.
-        if may_use_any && !named.contains(own_name(&bucket.name)) {
+        if (may_use_any || !may_discover) && !named.contains(own_name(&bucket.name)) {
             return may_discover && service.may(Action::ListBucket, bucket);
         }
         view(caller, bucket, &service.rules_of(bucket)).is_some_and(|view| view.is_usable())
