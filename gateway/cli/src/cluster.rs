@@ -240,6 +240,9 @@ async fn change(args: NodeArgs, what: &str, force: bool, output: Output) -> Resu
             "node {node} is in maintenance until you run: minikv cluster maintenance {node} --end"
         ),
         "end-maintenance" => format!("ended the maintenance of node {node}"),
+        _ if args.node.parse::<u64>().is_err() => {
+            format!("removed node {node} ({}) from the cluster", args.node)
+        }
         _ => format!("removed node {node} from the cluster"),
     };
     output.answer(|| text, || json)

@@ -100,7 +100,9 @@ pub(super) fn node_notes(node: &NodeLine, status: &ClusterStatus) -> Vec<String>
     let waiting = node.planned_groups.len();
     note(
         waiting > 0 && (node.evacuated || node.state == "draining"),
-        &format!("{waiting} waiting for a node that is up, has space and is in a suitable zone"),
+        &format!(
+            "{waiting} group(s) waiting for a node that is up, has space and is in a suitable zone"
+        ),
     );
     note(node.disk_full, "disk full");
     note(node.disk_stalled, "disk stalled");
@@ -249,7 +251,7 @@ mod tests {
         }));
         for line in [
             "1 up active a:1 z 1 2.0 KiB 1.0 KiB 0.4 ms in maintenance; disk full",
-            "2 down active a:1 z 1 - - - no answer in time; 1 waiting for a node",
+            "2 down active a:1 z 1 - - - no answer in time; 1 group(s) waiting for a node",
             "3 up draining a:1 z 1 - - - runs an older minikv, or is starting; 1 moving out",
             "0 1 1 2 3 moving to 1 2 4; node 2 is down",
             "2 of 3 nodes up, cluster version 5",

@@ -145,8 +145,11 @@ impl StoreFacts {
         self.has_drives && self.erasure.is_none()
     }
 
-    /// Removed nodes keep their rows, so they are not mistaken for these.
+    /// Removed nodes keep their rows, so they are not mistaken for these. A replaced node and its
+    /// successor count once.
     pub fn never_joined(&self) -> usize {
-        self.initial_nodes.saturating_sub(self.cluster.nodes.len())
+        let addresses = self.cluster.nodes.iter().map(|node| &node.address);
+        self.initial_nodes
+            .saturating_sub(std::collections::BTreeSet::from_iter(addresses).len())
     }
 }

@@ -227,7 +227,7 @@ impl ProblemList<'_> {
             what.extend(finding.what.find("; ").map(|at| &finding.what[at..]));
         }
         let fix = format!(
-            "start it; if its data is lost, run `minikv server --join TOKEN@HOST:9002 --replace {id}` with an empty directory"
+            "start it; if its data is lost, run `minikv server --join TOKEN@HOST:9002 --replace {id}` with an empty directory (the Helm chart does both)"
         );
         self.add("cluster", Error, what, &fix);
     }
