@@ -90,8 +90,11 @@ impl Peers for TransportPeers {
             if !inner.may_ask(group, &what) {
                 return Err(PeerError::other(to, NOT_CONFIRMED));
             }
-            if matches!(what, ask::What::Append(_) | ask::What::Install(_))
-                && inner.replication_guard.holds(to, group)
+            // A confirmation leads to a promotion, which would end the guard.
+            if matches!(
+                what,
+                ask::What::Append(_) | ask::What::Install(_) | ask::What::Confirm(_)
+            ) && inner.replication_guard.holds(to, group)
             {
                 return Err(PeerError::other(to, NOT_CONFIRMED));
             }
