@@ -15,7 +15,7 @@ use std::sync::Arc;
 use axum::body::{Body, to_bytes};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::request::Parts;
-use axum::http::{Extensions, HeaderMap, Method, StatusCode};
+use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 use minikv_model::auth::action::Action;
@@ -29,6 +29,7 @@ use super::access::{
 };
 use super::actions::{self, Permission};
 use super::kv::{self, KvErrorResponse};
+use super::metrics::{PublicScrape, USAGE_TIMEOUT};
 use super::paths::OPENAPI;
 use super::routes::{ROUTES, ServedBy};
 use super::{HttpState, backups, refusal};
@@ -161,25 +162,20 @@ pub async fn local_or_signed(
     request: Request,
     next: Next,
 ) -> Response {
-    if state.public_metrics
-        || is_local_or_has_token(&state.gate, request.extensions(), request.headers())
-    {
-        next.run(request).await
-    } else {
-        signed(state, request, next).await
+    let peer = request.extensions().get::<Peer>().map(|peer| peer.0);
+    let headers = request.headers();
+    if peer.is_some_and(|peer| is_local(peer, headers)) || state.gate.has_metrics_token(headers) {
+        return next.run(request).await;
     }
-}
-
-fn is_local_or_has_token(gate: &Gate, extensions: &Extensions, headers: &HeaderMap) -> bool {
-    let peer = extensions.get::<Peer>();
-    peer.is_some_and(|peer| is_local(peer.0, headers)) || gate.has_metrics_token(headers)
-}
-
-/// Whether a scrape that `local_or_signed` admitted would also be admitted without `public-metrics`.
-pub(super) async fn is_trusted_scraper(state: &HttpState, parts: &Parts) -> bool {
-    !state.public_metrics
-        || is_local_or_has_token(&state.gate, &parts.extensions, &parts.headers)
-        || check(&state.gate, parts, b"", now()).await.is_ok()
+    if !state.public_metrics {
+        return signed(state, request, next).await;
+    }
+    let (mut parts, body) = request.into_parts();
+    let checked = tokio::time::timeout(USAGE_TIMEOUT, check(&state.gate, &parts, b"", now()));
+    if !matches!(checked.await, Ok(Ok(_))) {
+        parts.extensions.insert(PublicScrape);
+    }
+    next.run(Request::from_parts(parts, body)).await
 }
 
 /// Whether only a node can serve a request. `path` is the pattern that matched.

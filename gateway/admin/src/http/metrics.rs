@@ -20,14 +20,18 @@ use super::classic_metrics::classic;
 use super::health::is_ready;
 use super::node_metrics::Reading;
 use super::summary::RecentSummary;
-use super::{HttpState, guard, store_metrics};
+use super::{HttpState, store_metrics};
 
 const OPEN_METRICS: &str = "application/openmetrics-text";
 const OPEN_METRICS_1: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const CLASSIC: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// A group without a quorum must not hold up the other metrics.
-const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Marks a request that only `public-metrics` admitted. It must not learn the names of buckets.
+#[derive(Clone)]
+pub(super) struct PublicScrape;
 
 pub(super) async fn serve(
     State(state): State<Arc<HttpState>>,
@@ -35,7 +39,7 @@ pub(super) async fn serve(
     parts: Parts,
 ) -> Response {
     let buckets = tokio::time::timeout(USAGE_TIMEOUT, async {
-        if !guard::is_trusted_scraper(&state, &parts).await {
+        if parts.extensions.get::<PublicScrape>().is_some() {
             return None;
         }
         store_metrics::first_buckets(&state.probes.node().kv())
