@@ -254,6 +254,7 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("GET", "/admin/v1/rate-limits"),
         ("POST", "/admin/v1/upkeep/verify"),
         ("GET", "/admin/v1/upkeep/verify"),
+        ("GET", "/admin/v1/backup-history"),
         ("POST", "/admin/v1/backups"),
         ("POST", "/admin/v1/backups/7/read"),
         ("PUT", "/admin/v1/backups/7"),
