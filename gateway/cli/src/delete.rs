@@ -31,7 +31,7 @@ pub struct DeleteArgs {
     /// BUCKET/KEY, or a bare KEY in your default bucket (usually kv). With -r: BUCKET/FOLDER, or BUCKET/ for all objects
     object: String,
     /// Delete only if the object has this ETag or revision; otherwise exit with code 5
-    #[arg(long, value_name = "ETAG", value_parser = condition::parse, conflicts_with_all = ["recursive", "dry_run"])]
+    #[arg(long, value_name = "ETAG_OR_REVISION", value_parser = condition::parse, conflicts_with_all = ["recursive", "dry_run"])]
     if_match: Option<String>,
     /// Delete all objects in a folder
     #[arg(short, long)]

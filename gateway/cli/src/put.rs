@@ -45,7 +45,7 @@ pub struct PutArgs {
     #[arg(long, conflicts_with = "if_match")]
     no_overwrite: bool,
     /// Store only if the object has this ETag or revision; otherwise exit with code 5
-    #[arg(long, value_name = "ETAG", value_parser = condition::parse)]
+    #[arg(long, value_name = "ETAG_OR_REVISION", value_parser = condition::parse)]
     if_match: Option<String>,
     /// Delete the object after this time, such as 30s, 5m, 12h or 7d
     #[arg(long, value_name = "TIME", value_parser = time_to_live)]
