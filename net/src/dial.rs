@@ -41,6 +41,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(25);
 /// Delay before redialing a peer that closes each connection immediately.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_millis(1_500);
+/// A new node dials its predecessor, at its own address, until it learns of that node's removal.
+const REMOVAL_KNOWN_WITHIN: Duration = Duration::from_secs(5);
 
 /// Why a peer is not connected. The message is appended to "node 3 at HOST:PORT".
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +55,8 @@ pub(crate) enum DialError {
     Timeout,
     #[error("identifies as node {0}; correct the address of one of the two nodes")]
     OtherNode(u64),
+    #[error("appears to have been replaced by the new node {0}")]
+    Replaced(u64),
     #[error("is not trusted: {0}")]
     Stranger(#[from] UntrustedPeer),
     #[error("rejects this node: {0}")]
@@ -63,7 +67,7 @@ pub(crate) enum DialError {
 
 /// Dials until every traffic class has a connection, or none is needed any longer.
 pub(crate) async fn dial(shared: Arc<Shared>, peer: Arc<Peer>) {
-    let mut pause = FIRST_PAUSE;
+    let (mut pause, began) = (FIRST_PAUSE, clock::now());
     if peer.begin_to_dial() {
         clock::sleep(REDIAL_PAUSE).await;
     }
@@ -77,9 +81,19 @@ pub(crate) async fn dial(shared: Arc<Shared>, peer: Arc<Peer>) {
             .map(|lane| connect(&shared, &peer, lane, Role::Main));
         let failed = join_all(attempts).await.into_iter().find_map(Result::err);
         if let Some(error) = failed {
+            let error = match error {
+                DialError::OtherNode(node)
+                    if node > peer.node && began.elapsed() < REMOVAL_KNOWN_WITHIN =>
+                {
+                    DialError::Replaced(node)
+                }
+                error => error,
+            };
             let address = peer.address();
             let text = format!("node {} at {address} {error}", peer.node);
-            if peer.failed(&text) {
+            // A peer without an address was removed during the attempt.
+            let is_expected = address.is_empty() || matches!(error, DialError::Replaced(_));
+            if peer.failed(&text) && !is_expected {
                 tracing::warn!(node = peer.node, "{text}");
                 let is_refused = matches!(&error, DialError::Unreachable(cause) if cause.kind() == io::ErrorKind::ConnectionRefused);
                 if is_refused && !peer.queue(TrafficClass::Urgent).is_connected() {

@@ -323,6 +323,15 @@ async fn simultaneous_dials_keep_one_connection_and_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn new_node_at_a_known_address_is_not_reported_as_a_mistake() {
+    let cluster = Cluster::new();
+    let (one, three) = (cluster.start(1).await, cluster.start(3).await);
+    one.network.know(vec![cluster.known(2, &three)]);
+    let error = refused(&one, 2).await;
+    assert!(error.contains("replaced by the new node 3"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn error_names_the_node_and_the_cause() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
