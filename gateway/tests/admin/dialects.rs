@@ -120,6 +120,28 @@ fn key_policy_in_minios_dialect_does_not_widen_list_buckets() {
 }
 
 #[test]
+fn grant_hides_no_bucket_that_a_minio_policy_shows() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start_node(dir, &[]);
+    ok(dir, &["bucket", "create", "app"]);
+    ok(dir, &["bucket", "create", "photos"]);
+    let locate = OBJECTS_OF_APP.replace("s3:*", "s3:GetBucketLocation");
+    assert_eq!(put_as_mc(dir, &server, "locate", &locate).0, 200);
+    let bob = Key::of_new_user(dir, "bob", "locate");
+    let shown = || {
+        let (_, buckets) = bob.send(&server.s3, "s3", "GET", "/", b"");
+        ["app", "photos", "demo"].map(|name| buckets.contains(&format!("<Name>{name}<")))
+    };
+    assert_eq!(shown(), [true, false, false]);
+    ok(
+        dir,
+        &["bucket", "grant", "photos", "--user", "bob", "--read-only"],
+    );
+    assert_eq!(shown(), [true, true, false]);
+}
+
+#[test]
 fn reader_in_minios_dialect_learns_that_a_key_is_missing() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

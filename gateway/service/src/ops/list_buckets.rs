@@ -146,6 +146,9 @@ async fn list(
             service.may(Action::ListBucket, bucket)
         }
         BucketVisibility::Usable => service.may_browse(bucket),
+        BucketVisibility::ListableOrUsable => {
+            service.may(Action::ListBucket, bucket) || service.may_browse(bucket)
+        }
     };
     let kv = service.store().kv();
     let failed = |error| OpError::kv(error, "", "");

@@ -52,6 +52,8 @@ pub(in crate::ops) enum BucketVisibility {
     /// The buckets that the caller may use, as in MinIO without `s3:ListAllMyBuckets`. If there are
     /// none, the request is denied.
     Usable,
+    /// Both kinds, so that adding `s3:ListAllMyBuckets` hides none that a MinIO policy shows.
+    ListableOrUsable,
 }
 
 /// Authorizes ListBuckets.
@@ -88,6 +90,7 @@ pub(in crate::ops) async fn open_browsing<'a>(
     let vault = &ctx.inner.vault;
     let shown = match permit(&caller, action, &target, ObjectContext::default()) {
         Ok(()) if of_minio().any(|policy| policy.always_allows(action)) => BucketVisibility::All,
+        Ok(()) if of_minio().next().is_some() => BucketVisibility::ListableOrUsable,
         Ok(()) => BucketVisibility::Listable,
         Err(_) if of_minio().next().is_some() => BucketVisibility::Usable,
         Err(_)
