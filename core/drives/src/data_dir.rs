@@ -138,7 +138,8 @@ impl DriveNode {
             drives,
             reserved: 2 * space.soft_mark,
             min_free: needed_for_writes(space).saturating_sub(returning),
-            loose_bytes: contents.loose,
+            // Packing frees every copy, and a file system can hold several.
+            loose_bytes: contents.loose * (copies / devices.len().max(1)).max(1) as u64,
             crowded,
             used: self.data_dir_bytes() * copies as u64 / holders.len().max(1) as u64,
             holders: holders.iter().map(|(id, _)| id.0).collect(),

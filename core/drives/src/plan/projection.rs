@@ -22,6 +22,8 @@ const STEP_DIVISORS: [u64; 4] = [2, 2, 2, 1];
 pub struct SpaceProjection {
     /// Bytes of objects that can still be packed. Loose data will take some of them.
     pub packable_bytes: u64,
+    /// The size of the fragment files, including those that are being written or wait for deletion.
+    pub file_bytes: u64,
     /// By node, if its data directory is on drives: the bytes of objects that it takes after those packs.
     pub shared_free_bytes: BTreeMap<u64, u64>,
     /// Whether an outage limits large objects to three quarters of the data directories.
@@ -30,7 +32,9 @@ pub struct SpaceProjection {
 
 impl DriveSpace {
     pub(crate) fn project(mut self, conditions: &BTreeMap<u64, Condition>) -> SpaceProjection {
+        let working = self.topology.working().into_iter();
         let mut projection = SpaceProjection {
+            file_bytes: working.map(|drive| drive.fragment_bytes).sum(),
             is_loose_limited: scheme::waits_for_a_node(&self.topology),
             ..SpaceProjection::default()
         };

@@ -13,7 +13,7 @@
 //! Elsewhere: the limit that a drive enforces itself, because reports are never quite current
 //! (`data_dir`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minikv_base::ids::{DriveId, NodeId};
 use minikv_proto::control::DataDirSpace;
@@ -54,7 +54,7 @@ pub(crate) enum SpaceUse {
 }
 
 /// A pack that needs drives.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PackRequest {
     len: u64,
     /// Whether a narrower scheme is better than waiting.
@@ -63,6 +63,8 @@ pub(crate) struct PackRequest {
     may_grow: bool,
     /// The most fragments of any pack that it replaces.
     old_width: Option<usize>,
+    /// The drives of those packs.
+    old_drives: BTreeSet<DriveId>,
     /// The scheme of the packs that it replaces, if a rewrite with that scheme is of any use.
     may_keep: Option<Scheme>,
     /// The bytes that it frees on drives that stay.
@@ -79,6 +81,7 @@ impl PackRequest {
             may_narrow: is_urgent,
             may_grow: true,
             old_width: None,
+            old_drives: BTreeSet::new(),
             may_keep: None,
             replaces: 0,
             uses: (SpaceUse::Packing, SpaceUse::Packing),
@@ -130,6 +133,11 @@ impl PackRequest {
             may_narrow: tasks::repack_purpose(topology, packs) == Purpose::Maintenance,
             may_grow: packs.iter().any(|pack| tasks::is_hurt(topology, pack)),
             old_width: packs.iter().map(|pack| pack.layout.scheme.width()).max(),
+            old_drives: packs
+                .iter()
+                .flat_map(StoredPack::live_files)
+                .map(|(drive, _)| drive)
+                .collect(),
             may_keep: safest.filter(|_| has_garbage),
             replaces: packs.iter().map(staying_bytes).sum(),
             uses: (if_smaller, if_larger),
@@ -224,6 +232,23 @@ impl DriveSpace {
         available
     }
 
+    /// A conversion borrows a data directory's reserve only on the drives that it relieves. On the
+    /// others, uploads would wait for space that never returns.
+    fn available_to(&self, request: &PackRequest, scheme: Scheme) -> Topology {
+        let space_use = request.space_use(scheme);
+        let mut available = self.available(space_use);
+        if space_use == SpaceUse::Relieving {
+            let mut others = self.available(SpaceUse::Rebuilding).drives;
+            others.retain(|id, drive| {
+                let data_dir = self.data_dirs.get(&NodeId(drive.node));
+                !request.old_drives.contains(id)
+                    && data_dir.is_some_and(|dir| dir.drives.contains(&id.0))
+            });
+            available.drives.extend(others);
+        }
+        available
+    }
+
     /// The scheme and the drives of a new pack. `None` if it has to wait.
     pub(crate) fn place(
         &self,
@@ -233,7 +258,7 @@ impl DriveSpace {
     ) -> Option<(Scheme, Vec<DriveId>)> {
         let topology = &self.topology;
         let place = |scheme| {
-            let available = self.available(request.space_use(scheme));
+            let available = self.available_to(request, scheme);
             let len = fragment_len(request.len, scheme);
             let candidates = placement::candidates(&available, len, Purpose::Maintenance);
             let drives = placement::place(&candidates, scheme, needed, seed)?;

@@ -37,6 +37,7 @@ const MIN_REST: Duration = Duration::from_secs(1);
 const CAPTURE_ATTEMPTS: usize = 50;
 const CAPTURE_PAUSE: Duration = Duration::from_millis(20);
 const RETRY_AFTER: Duration = Duration::from_secs(30);
+const MAX_WAIT_FOR_PACKING: Duration = Duration::from_secs(30);
 
 struct SnapshotJob {
     node: Arc<DriveNode>,
@@ -45,6 +46,8 @@ struct SnapshotJob {
     copies: Copies,
     /// When the last attempt began, and when another one may begin at the earliest.
     last: Option<(Instant, Instant)>,
+    /// Since when a snapshot that is due has waited for packing.
+    waiting_since: Option<Instant>,
     failure: Option<SnapshotError>,
 }
 
@@ -110,9 +113,12 @@ impl SnapshotJob {
             id,
             copies,
             last: None,
+            waiting_since: None,
             failure: None,
         };
         job.share(None);
+        // No drive takes its first snapshot until those of all drives are read.
+        job.node.snapshots.wake.notify_waiters();
         Ok(job)
     }
 
@@ -143,6 +149,7 @@ impl SnapshotJob {
     /// Returns the time until the next step.
     async fn step(&mut self) -> Result<Duration, SnapshotError> {
         let (node, newest) = (self.node.clone(), self.copies.manifests.last().map(summary));
+        let waiting_since = self.waiting_since.take();
         if node.snapshots.interval().is_zero() || !node.has_one_data_dir() {
             return self.remove_all().await.map(|()| ROUND);
         }
@@ -168,6 +175,11 @@ impl SnapshotJob {
             return Ok(due_in.map_or(ROUND, |due_in| due_in.min(ROUND)));
         }
         let began = clock::now();
+        if self.waits_for_packing(waiting_since) {
+            self.waiting_since = waiting_since.or(Some(began));
+            node.snapshots.needs_packing.store(true, Ordering::Relaxed);
+            return Ok(MIN_REST);
+        }
         self.failure = self.take().await.err();
         let rest = match self.failure {
             None => (began.elapsed() * REST_PER_SNAPSHOT).clamp(MIN_REST, RETRY_AFTER),
@@ -190,6 +202,22 @@ impl SnapshotJob {
             self.remove_unused().await?;
         }
         Ok(MIN_REST)
+    }
+
+    /// Never while packing lacks space, which may have to come from the deletions that wait.
+    fn waits_for_packing(&self, since: Option<Instant>) -> bool {
+        let node = &self.node;
+        let limit = MAX_WAIT_FOR_PACKING.min(node.snapshots.interval() / 10);
+        let waited = since.map_or(Duration::ZERO, |since| since.elapsed());
+        let backlog = node.log_backlog(self.loose_bytes());
+        let can_pack = || {
+            let topology = node.topology_of(&node.drives().map(), &node.latest_reports());
+            let len = node.reclaim.lock().longest_run();
+            node.space_of(topology).can_pack(len, true)
+        };
+        waited + MIN_REST <= limit
+            && backlog.is_worth_waiting(self.drive.health().capacity, since.is_some())
+            && can_pack()
     }
 
     /// Without a decision, the newest snapshot's stands. The settings may be unreadable.

@@ -35,6 +35,7 @@ use minikv_cluster::group::damaged_log;
 use minikv_proto::snapshot::{Settings, State};
 use minikv_state::cluster_version::{PACK_COMMANDS, VersionRow};
 use minikv_state::read;
+use minikv_storage::log::Stream;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -42,7 +43,7 @@ pub(crate) use self::format::{SnapshotPoint, write_settings};
 pub use self::restore::{
     KEY_RING_REQUIRED, RestoredSnapshot, SnapshotRestoreError, restore_snapshot,
 };
-use self::rules::DriveSnapshots;
+use self::rules::{DriveSnapshots, LogBacklog};
 use crate::node::DriveNode;
 
 const DEFAULT_INTERVAL_SECONDS: u32 = 300;
@@ -66,7 +67,7 @@ pub(crate) struct Snapshots {
     /// When each drive last began a slice of its scrub, in milliseconds since 1970.
     pub scrub_slices: Mutex<BTreeMap<DriveId, u64>>,
     has_key_ring: AtomicBool,
-    /// Set when a snapshot would have fit without the loose data.
+    /// Set when a snapshot waits for the loose data to be packed, or would have fit without it.
     pub needs_packing: AtomicBool,
     pub wake: Notify,
 }
@@ -121,6 +122,26 @@ impl DriveNode {
             let mut placements = known.placements.values();
             placements.len() > 0 && placements.all(|placement| placement.nodes == [self.id.0])
         })
+    }
+
+    fn log_backlog(&self, loose: u64) -> LogBacklog {
+        let mut backlog = LogBacklog {
+            loose,
+            ..LogBacklog::default()
+        };
+        let Some(group) = self.router.groups.data().next() else {
+            return backlog;
+        };
+        let locations = &group.replica.store.places;
+        for segment in self.log.segments() {
+            if segment.stream == Stream::Blob && !segment.open {
+                backlog.sealed += u64::from(segment.length);
+                if locations.live(segment.stream, segment.number).items == 0 {
+                    backlog.dead += u64::from(segment.length);
+                }
+            }
+        }
+        backlog
     }
 
     fn incarnations(&self) -> impl Iterator<Item = u32> {

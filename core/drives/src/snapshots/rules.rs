@@ -14,6 +14,26 @@ const MAX_HOLDERS: usize = 3;
 /// The older one helps if the newer one has copied damage.
 const RETAINED: usize = 2;
 
+/// Bytes of the log that a snapshot would copy. It keeps them after they are packed, and a drive that
+/// has filled up by then has no space for the smaller snapshot that would free them.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct LogBacklog {
+    pub loose: u64,
+    /// The sealed segments of the blob stream.
+    pub sealed: u64,
+    /// Those of them without live items.
+    pub dead: u64,
+}
+
+impl LogBacklog {
+    /// Whether packing would save over 3% of a drive. Frames that were just packed are neither loose
+    /// nor dead, so a snapshot that `is_waiting` continues until their segments are deleted.
+    pub(super) fn is_worth_waiting(self, drive_capacity: u64, is_waiting: bool) -> bool {
+        let sealed = if is_waiting { self.sealed } else { 0 };
+        sealed.max(self.loose + self.dead) > drive_capacity / 32
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct SnapshotSummary {
     pub point: SnapshotPoint,
@@ -155,6 +175,21 @@ mod tests {
         three[2].has_keys = false;
         assert_eq!(obsolete_at(&three, 0), 2);
         assert_eq!(obsolete_at(&three[..1], 99), 0);
+    }
+
+    #[test]
+    fn snapshot_waits_only_for_data_that_is_leaving_the_log() {
+        let waits = |loose, sealed, dead| {
+            let backlog = LogBacklog {
+                loose,
+                sealed,
+                dead,
+            };
+            [false, true].map(|is_waiting| backlog.is_worth_waiting(3200, is_waiting))
+        };
+        assert_eq!(waits(60, 120, 60), [true, true]);
+        assert_eq!(waits(0, 900, 0), [false, true]);
+        assert_eq!(waits(90, 90, 0), [false, false]);
     }
 
     #[test]

@@ -187,3 +187,17 @@ fn drives_on_one_file_system_share_its_free_space() {
     (1..=4).for_each(|id| drive(&mut space.topology, id).device = 1);
     assert!(!space.can_pack(30 * GIB, false));
 }
+
+#[test]
+fn conversion_borrows_the_reserve_of_a_data_directory_only_to_relieve_it() {
+    let mut space = store(1, 6, 15 * GIB);
+    let data_dir = DataDirSpace {
+        drives: vec![1, 2, 3],
+        reserved: 16 * GIB,
+        ..DataDirSpace::default()
+    };
+    space.data_dirs.insert(NodeId(1), data_dir);
+    let converts =
+        |drives: &[u64]| space.can_repack(&[pack(1, "1+2", GIB, drives)], Tolerance::default());
+    assert!(converts(&[1, 2, 3]) && !converts(&[4, 5, 6]));
+}

@@ -74,7 +74,8 @@ fn free_bytes(facts: &StoreFacts) -> Option<u64> {
         return in_data_dirs(facts);
     };
     let in_data_dirs = in_data_dirs(facts)?;
-    let deleted = deleted_in_packs(&erasure.status, users.counted().bytes + trail.bytes);
+    let stored = users.counted().bytes + trail.bytes;
+    let deleted = deleted_in_packs(&erasure.status, facts.projection.file_bytes, stored);
     let free = facts.projection.packable_bytes + deleted + in_data_dirs;
     // Every object needs a row in the data directories, whatever the drives could take.
     let is_blocked = in_data_dirs == 0 && deleted == 0 && lacks_majority_with_space(facts);
@@ -95,15 +96,28 @@ fn lacks_majority_with_space(facts: &StoreFacts) -> bool {
 }
 
 /// The bytes of objects that will fit where deleted ones are now.
-fn deleted_in_packs(status: &ErasureStatus, stored: u64) -> u64 {
-    let held = match status.scheme {
-        // Less checksums, and the garbage for which no pack is rewritten.
-        Some(scheme) if status.converting_bytes == 0 => {
-            (status.fragment_bytes as f64 / scheme.overhead() * 0.98) as u64
-        }
-        _ => status.packed_bytes,
+fn deleted_in_packs(status: &ErasureStatus, file_bytes: u64, stored: u64) -> u64 {
+    let held_in = |fragment_bytes: u64| {
+        status.scheme.map_or(0, |scheme| {
+            // Packs of other schemes are assumed to have the narrowest.
+            let others = status.converting_bytes * (scheme.parity() as u64 + 1);
+            let rest = fragment_bytes.checked_sub(others);
+            // Less checksums, and the garbage for which no pack is rewritten.
+            rest.map_or(0, |rest| {
+                (rest as f64 / scheme.overhead() * 0.98) as u64 + status.converting_bytes
+            })
+        })
     };
-    held.saturating_sub(status.packed_bytes.min(stored))
+    let live = stored.saturating_sub(status.loose_bytes);
+    let in_packs = held_in(status.fragment_bytes).saturating_sub(status.packed_bytes.min(live));
+    // Files outlive their packs. They are not compared with `packed_bytes`, which may be older.
+    let in_files = held_in(file_bytes.saturating_sub(status.orphan_bytes)).saturating_sub(live);
+    let unreleased = if status.converting_bytes > 0 {
+        status.packed_bytes.saturating_sub(live)
+    } else {
+        0
+    };
+    in_packs.max(in_files).max(unreleased)
 }
 
 /// The bytes of objects that the data directories take, including the loose data that they have.

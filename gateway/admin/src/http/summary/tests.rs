@@ -98,6 +98,19 @@ fn data_directory_adds_only_what_the_drives_leave() {
 }
 
 #[test]
+fn files_of_dropped_packs_count_as_free_unless_they_are_kept() {
+    let mut facts = store(&[300], &[&[1]]);
+    facts.projection.file_bytes = 1501;
+    for (orphan_bytes, expected) in [(0, 300 + 980), (1501, 300)] {
+        let mut erasure = ErasureOverview::default();
+        erasure.status.scheme = "4+2".parse().ok();
+        erasure.status.orphan_bytes = orphan_bytes;
+        facts.erasure = Some(erasure);
+        assert_eq!(free(&facts), Some(expected));
+    }
+}
+
+#[test]
 fn without_a_quorum_nothing_may_fail_and_no_space_is_promised() {
     let mut facts = three_nodes();
     assert_eq!(
