@@ -59,7 +59,37 @@ impl LogContents {
     }
 }
 
+/// The bytes of this node's log that packing and compaction may free.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct LogBacklog {
+    pub loose: u64,
+    /// The sealed segments of the blob stream.
+    pub sealed: u64,
+    /// Those of them without live items.
+    pub dead: u64,
+}
+
 impl DriveNode {
+    pub(crate) fn log_backlog(&self, loose: u64) -> LogBacklog {
+        let mut backlog = LogBacklog {
+            loose,
+            ..LogBacklog::default()
+        };
+        let Some(group) = self.router.groups.data().next() else {
+            return backlog;
+        };
+        let locations = &group.replica.store.places;
+        for segment in self.log.segments() {
+            if segment.stream == Stream::Blob && !segment.open {
+                backlog.sealed += u64::from(segment.length);
+                if locations.live(segment.stream, segment.number).items == 0 {
+                    backlog.dead += u64::from(segment.length);
+                }
+            }
+        }
+        backlog
+    }
+
     pub(crate) fn log_contents(&self, loose: u64) -> LogContents {
         let group = self.router.groups.data().next();
         let segments = group.map(|group| group.replica.store.places.segments());
@@ -132,6 +162,15 @@ impl DriveNode {
         let returning = contents.loose + if crowded { space.soft_mark } else { 0 };
         let longest_run = self.reclaim.lock().longest_run();
         let reclaiming = self.reclaim.lock().is_active();
+        // Whole segments return, with their garbage and unused ends. Those of small objects may not.
+        let not_live = if drives.is_empty() {
+            0
+        } else {
+            self.log_backlog(contents.loose)
+                .sealed
+                .saturating_sub(contents.blob)
+        };
+        let freed_per_copy = contents.loose + not_live.min(space.soft_mark / 2);
         let report = DataDirSpace {
             longest_run,
             reclaiming,
@@ -139,7 +178,7 @@ impl DriveNode {
             reserved: 2 * space.soft_mark,
             min_free: needed_for_writes(space).saturating_sub(returning),
             // Packing frees every copy, and a file system can hold several.
-            loose_bytes: contents.loose * (copies / devices.len().max(1)).max(1) as u64,
+            loose_bytes: freed_per_copy * (copies / devices.len().max(1)).max(1) as u64,
             crowded,
             used: self.data_dir_bytes() * copies as u64 / holders.len().max(1) as u64,
             holders: holders.iter().map(|(id, _)| id.0).collect(),

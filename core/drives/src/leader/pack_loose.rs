@@ -23,10 +23,12 @@ use minikv_storage::engine::{EngineError, View, unreadable};
 
 use super::write::PackSource;
 use super::{FRESH, Packer};
-use crate::plan::space::PackRequest;
+use crate::plan::space::{DriveSpace, PackRequest};
 
 /// Packs that are written at once. Small packs mostly wait for fsyncs.
 const CONCURRENT_PACKS: usize = 8;
+/// Bounds the search for frames that wait for their release.
+const MAX_SUPERSEDED_READ: usize = 1024;
 /// A flush ends if the operator has not asked about it for this long.
 const FLUSH_FOR: Duration = Duration::from_secs(60);
 /// How soon a leader notices that another node's data directory is filling up.
@@ -183,6 +185,9 @@ impl Packer {
         }
         let longest = runs.iter().map(|source| source.run.len).max();
         self.node.reclaim.lock().note_run(longest.unwrap_or(0));
+        if is_urgent && self.target_scheme_fits_soon(&space, bytes)? {
+            return Ok(false);
+        }
         let request = PackRequest::for_loose(bytes, is_urgent);
         self.write_pack(&group, vshard, runs, request).await?;
         self.counters.packed.fetch_add(bytes, Ordering::Relaxed);
@@ -190,6 +195,28 @@ impl Packer {
             self.node.drives().space.needed.notify_one();
         }
         Ok(true)
+    }
+
+    /// Whether it lacks only the space of frames that are packed already. A narrower scheme would
+    /// fill the other drives early. The logs of other nodes are assumed to resemble this one.
+    fn target_scheme_fits_soon(&self, space: &DriveSpace, len: u64) -> Result<bool, KvError> {
+        if space.can_pack(len, false) || !space.can_pack(len, true) {
+            return Ok(false);
+        }
+        let loose = self.space.lock().contents.loose;
+        let backlog = self.node.log_backlog(loose);
+        if !space.can_pack_after_freeing(len, backlog.sealed.saturating_sub(loose)) {
+            return Ok(false);
+        }
+        for group in self.node.led_groups() {
+            let view = group.replica.view();
+            for old in read::superseded(&*view, 0).take(MAX_SUPERSEDED_READ) {
+                if old.map_err(unreadable)?.pack.is_none() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(backlog.dead > 0)
     }
 
     /// Starts or continues a flush of the groups that this node leads, and returns their progress.

@@ -280,6 +280,17 @@ impl DriveSpace {
         self.place(&request, self.topology.needed, 0).is_some()
     }
 
+    /// Whether it can be packed with the target scheme once each data directory has freed these bytes.
+    pub(crate) fn can_pack_after_freeing(&self, len: u64, freed: u64) -> bool {
+        let mut later = self.clone();
+        for id in self.data_dirs.values().flat_map(|dir| &dir.drives) {
+            if let Some(drive) = later.topology.drives.get_mut(&DriveId(*id)) {
+                drive.free = drive.free.saturating_add(freed);
+            }
+        }
+        later.can_pack(len, false)
+    }
+
     /// Whether this many bytes of small objects can be packed now.
     pub(crate) fn can_pack_small(&self, len: u64, is_urgent: bool) -> bool {
         let request = PackRequest::for_small(len, is_urgent);

@@ -216,7 +216,7 @@ impl SnapshotJob {
             node.space_of(topology).can_pack(len, true)
         };
         waited + MIN_REST <= limit
-            && backlog.is_worth_waiting(self.drive.health().capacity, since.is_some())
+            && rules::is_worth_waiting(backlog, self.drive.health().capacity, since.is_some())
             && can_pack()
     }
 

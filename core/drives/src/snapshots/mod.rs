@@ -35,7 +35,6 @@ use minikv_cluster::group::damaged_log;
 use minikv_proto::snapshot::{Settings, State};
 use minikv_state::cluster_version::{PACK_COMMANDS, VersionRow};
 use minikv_state::read;
-use minikv_storage::log::Stream;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -43,7 +42,7 @@ pub(crate) use self::format::{SnapshotPoint, write_settings};
 pub use self::restore::{
     KEY_RING_REQUIRED, RestoredSnapshot, SnapshotRestoreError, restore_snapshot,
 };
-use self::rules::{DriveSnapshots, LogBacklog};
+use self::rules::DriveSnapshots;
 use crate::node::DriveNode;
 
 const DEFAULT_INTERVAL_SECONDS: u32 = 300;
@@ -122,26 +121,6 @@ impl DriveNode {
             let mut placements = known.placements.values();
             placements.len() > 0 && placements.all(|placement| placement.nodes == [self.id.0])
         })
-    }
-
-    fn log_backlog(&self, loose: u64) -> LogBacklog {
-        let mut backlog = LogBacklog {
-            loose,
-            ..LogBacklog::default()
-        };
-        let Some(group) = self.router.groups.data().next() else {
-            return backlog;
-        };
-        let locations = &group.replica.store.places;
-        for segment in self.log.segments() {
-            if segment.stream == Stream::Blob && !segment.open {
-                backlog.sealed += u64::from(segment.length);
-                if locations.live(segment.stream, segment.number).items == 0 {
-                    backlog.dead += u64::from(segment.length);
-                }
-            }
-        }
-        backlog
     }
 
     fn incarnations(&self) -> impl Iterator<Item = u32> {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minikv_base::ids::DriveId;
 
 use super::format::SnapshotPoint;
+use crate::data_dir::LogBacklog;
 use crate::plan::scheme;
 use crate::plan::topology::{DriveInfo, Topology};
 
@@ -14,24 +15,12 @@ const MAX_HOLDERS: usize = 3;
 /// The older one helps if the newer one has copied damage.
 const RETAINED: usize = 2;
 
-/// Bytes of the log that a snapshot would copy. It keeps them after they are packed, and a drive that
-/// has filled up by then has no space for the smaller snapshot that would free them.
-#[derive(Clone, Copy, Default, Debug)]
-pub(super) struct LogBacklog {
-    pub loose: u64,
-    /// The sealed segments of the blob stream.
-    pub sealed: u64,
-    /// Those of them without live items.
-    pub dead: u64,
-}
-
-impl LogBacklog {
-    /// Whether packing would save over 3% of a drive. Frames that were just packed are neither loose
-    /// nor dead, so a snapshot that `is_waiting` continues until their segments are deleted.
-    pub(super) fn is_worth_waiting(self, drive_capacity: u64, is_waiting: bool) -> bool {
-        let sealed = if is_waiting { self.sealed } else { 0 };
-        sealed.max(self.loose + self.dead) > drive_capacity / 32
-    }
+/// Whether packing first would save over 3% of a drive. A snapshot keeps the frames that it has copied,
+/// and a drive that fills up has no space for the smaller snapshot that would free them.
+pub(super) fn is_worth_waiting(backlog: LogBacklog, drive_capacity: u64, is_waiting: bool) -> bool {
+    // Frames that were just packed are neither loose nor dead.
+    let sealed = if is_waiting { backlog.sealed } else { 0 };
+    sealed.max(backlog.loose + backlog.dead) > drive_capacity / 32
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -185,7 +174,7 @@ mod tests {
                 sealed,
                 dead,
             };
-            [false, true].map(|is_waiting| backlog.is_worth_waiting(3200, is_waiting))
+            [false, true].map(|is_waiting| is_worth_waiting(backlog, 3200, is_waiting))
         };
         assert_eq!(waits(60, 120, 60), [true, true]);
         assert_eq!(waits(0, 900, 0), [false, true]);

@@ -201,3 +201,17 @@ fn conversion_borrows_the_reserve_of_a_data_directory_only_to_relieve_it() {
         |drives: &[u64]| space.can_repack(&[pack(1, "1+2", GIB, drives)], Tolerance::default());
     assert!(converts(&[1, 2, 3]) && !converts(&[4, 5, 6]));
 }
+
+#[test]
+fn space_that_a_data_directory_frees_helps_only_its_own_drives() {
+    let mut space = store(1, 6, TIB);
+    let data_dir = DataDirSpace {
+        drives: vec![1],
+        ..DataDirSpace::default()
+    };
+    space.data_dirs.insert(NodeId(1), data_dir);
+    drive(&mut space.topology, 1).free = 0;
+    assert!(!space.can_pack(GIB, false) && space.can_pack_after_freeing(GIB, 10 * GIB));
+    drive(&mut space.topology, 2).free = 0;
+    assert!(!space.can_pack_after_freeing(GIB, 10 * GIB));
+}
