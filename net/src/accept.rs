@@ -29,7 +29,6 @@ use tonic::body::Body;
 
 use crate::connection::{Connection, Outgoing, Role, receive};
 use crate::join::NotAdmitted;
-use crate::read_ahead::ReadAhead;
 use crate::trust::key_of;
 use crate::wire::{self, Frame, Hello, LaneKind, frame::What};
 use crate::{JoinAdmission, MAX_MESSAGE, Shared, grpc, join, socket, tls};
@@ -91,10 +90,10 @@ pub(crate) async fn accept(
     }
 }
 
-async fn handshake(shared: &Shared, stream: TcpStream) -> Option<TlsStream<ReadAhead<TcpStream>>> {
+async fn handshake(shared: &Shared, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
     let acceptor = shared.tls.read().acceptor.clone();
     let configured = socket::configure(&stream);
-    let accepted = acceptor.accept_with(ReadAhead::new(stream), |session| {
+    let accepted = acceptor.accept_with(stream, |session| {
         session.set_buffer_limit(Some(tls::SEND_BUFFER))
     });
     let handshake = clock::timeout(HELLO_TIMEOUT, accepted).await;
@@ -118,7 +117,7 @@ struct InboundConnection {
 }
 
 impl InboundConnection {
-    async fn serve(self: Arc<Self>, stream: TlsStream<ReadAhead<TcpStream>>) {
+    async fn serve(self: Arc<Self>, stream: TlsStream<TcpStream>) {
         let caller = self.clone();
         let service = service_fn(move |request| caller.clone().answer(request));
         let served = http2::Builder::new(grpc::Tasks(self.socket.clone()))

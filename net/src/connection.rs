@@ -33,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::Shared;
+use crate::bursts::Bursts;
 use crate::grpc::{self, MessageStream};
 use crate::peer::Peer;
 use crate::queue::Queue;
@@ -141,8 +142,9 @@ pub(crate) struct Outgoing {
     long: Option<Bytes>,
     /// The trailers that end a response. `None` for a request.
     trailers: Option<HeaderMap>,
-    /// Set while nothing is queued. It delays the next write, so that a burst of messages shares it.
+    /// Set while nothing is queued. It delays the next write if a burst of messages is expected.
     pause: Option<BoxFuture<'static, ()>>,
+    bursts: Bursts,
 }
 
 impl Outgoing {
@@ -154,6 +156,7 @@ impl Outgoing {
             long: None,
             trailers: None,
             pause: None,
+            bursts: Bursts::default(),
         }
     }
 
@@ -171,10 +174,12 @@ impl Outgoing {
             // A `BytesMut` grows as needed.
             let _ = frame.encode(&mut self.gathered);
         }
+        let mut messages = 0;
         while self.gathered.len() < GATHER {
             let Some(message) = self.queue.pop(&self.connection) else {
                 break;
             };
+            messages += 1;
             match message.between {
                 None => put_frame_header(message.len(), &mut self.gathered),
                 Some((from, to)) => put_passed_header(from, to, message.len(), &mut self.gathered),
@@ -185,6 +190,9 @@ impl Outgoing {
                 break;
             }
             self.gathered.put_slice(&message.tail);
+        }
+        if messages > 0 {
+            self.bursts.record_write(messages, clock::now());
         }
     }
 }
@@ -234,7 +242,9 @@ impl http_body::Body for Outgoing {
             return data(long);
         }
         if let Some(pause) = &mut this.pause {
-            ready!(pause.as_mut().poll(context));
+            if this.bursts.is_expected(clock::now()) {
+                ready!(pause.as_mut().poll(context));
+            }
             this.pause = None;
         }
         this.connection.writer.register(context.waker());

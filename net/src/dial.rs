@@ -26,7 +26,6 @@ use tonic::body::Body;
 
 use crate::connection::{Connection, Outgoing, Role, receive};
 use crate::peer::Peer;
-use crate::read_ahead::ReadAhead;
 use crate::trust::{UntrustedPeer, key_of};
 use crate::wire::{Frame, Hello, LaneKind, frame::What};
 use crate::{MAX_MESSAGE, Shared, grpc, socket, tls};
@@ -246,7 +245,7 @@ pub(crate) fn connect_tls<'a>(
         let stream = connect_tcp(address).await.map_err(DialError::Unreachable)?;
         socket::configure(&stream).map_err(DialError::Unreachable)?;
         let name = tls::server_name().map_err(DialError::Unreachable)?;
-        let connected = tls.connect_with(name, ReadAhead::new(stream), |session| {
+        let connected = tls.connect_with(name, stream, |session| {
             session.set_buffer_limit(Some(tls::SEND_BUFFER))
         });
         let stream = connected.await.map_err(DialError::NotTls)?;

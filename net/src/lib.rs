@@ -22,6 +22,7 @@
 )]
 
 mod accept;
+mod bursts;
 mod connection;
 mod deframer;
 mod dial;
@@ -33,7 +34,6 @@ mod inbox;
 mod join;
 mod peer;
 mod queue;
-mod read_ahead;
 mod relay;
 mod release_0_3;
 mod socket;
