@@ -131,7 +131,7 @@ impl RaftHandle {
     pub async fn start(
         node: NodeId,
         group: GroupId,
-        mut log: RaftLog,
+        log: RaftLog,
         state: StateMachine,
         peers: Option<Arc<dyn Peers>>,
         may_campaign: bool,
@@ -142,7 +142,6 @@ impl RaftHandle {
             ..config(group, may_campaign)
         };
         let config = config.validate().map_err(Arc::new)?;
-        log.expects_bursts = peers.is_some();
         let pace = Pace::new(log.of_node());
         let room = Arc::<MemberDiskSpace>::default();
         let among = peers.as_ref().map(|_| {

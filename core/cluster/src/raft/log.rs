@@ -46,8 +46,6 @@ pub struct RaftLog {
     /// its last reference.
     replica: Weak<Replica>,
     term_starts: Arc<TermStarts>,
-    /// In a cluster, the entries of all groups arrive in bursts, which should share an fsync.
-    pub(super) expects_bursts: bool,
 }
 
 impl RaftLog {
@@ -57,7 +55,6 @@ impl RaftLog {
             group: replica.id,
             replica: Arc::downgrade(replica),
             term_starts: Arc::default(),
-            expects_bursts: false,
         }
     }
 
@@ -297,9 +294,6 @@ impl RaftLogStorage<Types> for RaftLog {
         let ack = Box::new(move |settled: Result<(), LogError>| {
             callback.io_completed(settled.map_err(failed));
         });
-        if self.expects_bursts {
-            self.log().collect_entries();
-        }
         self.log().append(self.group, entries, ack).map_err(failed)
     }
 

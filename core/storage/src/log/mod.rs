@@ -32,7 +32,6 @@
 
 mod admission;
 mod batch;
-mod bursts;
 mod catalog;
 mod checksum;
 mod compaction;

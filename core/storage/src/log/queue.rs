@@ -79,8 +79,6 @@ struct Inner {
     last_ticket: u64,
     /// Ticket of the last job that the writer took.
     taken: u64,
-    /// `push` leaves it to `end_collecting` to wake the writer.
-    is_collecting: bool,
     /// The error for callers, once the queue is closed.
     closed: Option<LogError>,
 }
@@ -107,23 +105,10 @@ impl Queue {
             inner.last_ticket += 1;
             let ticket = inner.last_ticket;
             inner.jobs.push_back(make(ticket));
-            if inner.is_collecting {
-                return Ok(ticket);
-            }
             ticket
         };
         self.writer.wake();
         Ok(ticket)
-    }
-
-    /// If this returns true, the caller must call `end_collecting`.
-    pub(super) fn begin_collecting(&self) -> bool {
-        !std::mem::replace(&mut self.inner.lock().is_collecting, true)
-    }
-
-    pub(super) fn end_collecting(&self) {
-        self.inner.lock().is_collecting = false;
-        self.writer.wake();
     }
 
     /// Queues a vote, at the front if its group has no queued job. `after` is the group's last
@@ -266,7 +251,6 @@ impl Watermark {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use futures::FutureExt;
-    use minikv_base::env::{clock, task};
 
     use super::*;
 
@@ -298,25 +282,6 @@ mod tests {
         // The next vote of that group stays behind the one before.
         let again = queue.push_vote(vote, job).unwrap();
         assert_eq!(order(&queue), [third, vote, again]);
-    }
-
-    #[test]
-    fn idle_writer_starts_after_a_burst() {
-        minikv_sim::run(1, async {
-            let queue = Arc::new(Queue::default());
-            let queued = queue.clone();
-            let writer = task::spawn(async move {
-                queued.ready().await;
-                order(&queued)
-            });
-            assert!(queue.begin_collecting() && !queue.begin_collecting());
-            for _ in 0..3 {
-                clock::sleep(std::time::Duration::from_millis(1)).await;
-                queue.push(job).unwrap();
-            }
-            queue.end_collecting();
-            assert_eq!(writer.await.unwrap(), [1, 2, 3]);
-        });
     }
 
     #[test]
