@@ -5,10 +5,12 @@ use std::time::Duration;
 use minikv_core::env::clock;
 use minikv_core::env::sim::{Delivery, SimNet, run};
 use minikv_core::node::Limits;
+use minikv_core::node::MemberRole::{Admitted, Member};
 use minikv_proto::peer::{self, ask, message::Content};
+use minikv_tests::Poller;
 use minikv_tests::cluster::drive_audit;
 use minikv_tests::cluster::nodes::snapshots::RestoredDisks;
-use minikv_tests::cluster::nodes::{Nodes, fixed_limits};
+use minikv_tests::cluster::nodes::{Nodes, fixed_limits, usual_latency};
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
 use minikv_tests::cluster::trace::Trace;
@@ -385,5 +387,77 @@ fn node_restored_to_when_it_was_a_learner_catches_up_and_votes() {
         world.nodes.crash(1, None);
         seconds(3).await;
         world.all_is_there(&[2, 3], VALUES).await;
+    });
+}
+
+/// If it resumed the promotion, it would no longer be guarded as the only voter.
+#[test]
+fn first_node_restored_to_when_it_had_admitted_learners_does_not_harm_them() {
+    run(13, async {
+        let world = World::start(13, 1).await;
+        // A write outlasts a poll, so the snapshot cannot contain the joint membership.
+        let mut slow = usual_latency();
+        slow.write = (Duration::from_millis(5), Duration::from_millis(6));
+        world.nodes.set_latency(1, slow);
+        let others = [world.nodes.join(), world.nodes.join()];
+        let admitted = [(1, Member), (2, Admitted), (3, Admitted)];
+        let group = Poller::within(CHANGE_TIMEOUT)
+            .every_ms(1)
+            .until("a group has admitted both learners", || {
+                let groups = world.node(1).members();
+                let found = groups.iter().find(|(_, members)| **members == admitted);
+                found
+                    .map(|(group, _)| *group)
+                    .ok_or_else(|| format!("{groups:?}"))
+            })
+            .await;
+        let snapshot = world.nodes.snapshot(1);
+        world.nodes.set_latency(1, usual_latency());
+        world.until_all_lie_on(&[1, 2, 3]).await;
+        world.fill(2).await;
+
+        world.nodes.restore(snapshot, RestoredDisks::All);
+        // Node 1 has its boot confirmed, but learns nothing about the other replicas.
+        let (sender, replicated) = std::sync::mpsc::channel();
+        world.net.tap(move |sent| {
+            if sent.from != 1 && sent.to != 1 {
+                return Delivery::Normal;
+            }
+            match peer::Message::decode(sent.message.clone()).unwrap().content {
+                Some(Content::Ask(request)) => match request.what {
+                    Some(ask::What::Boot(_)) => Delivery::Normal,
+                    Some(ask::What::Append(_) | ask::What::Install(_)) if sent.from == 1 => {
+                        sender.send((request.group, sent.to)).unwrap();
+                        Delivery::Held
+                    }
+                    _ => Delivery::Held,
+                },
+                Some(_) => Delivery::Normal,
+                None => Delivery::Held,
+            }
+        });
+        world.nodes.start(1);
+        seconds(10).await;
+        // It could not have elected itself if the snapshot had the joint membership.
+        let replicas = world.node(1).replicas();
+        assert!(replicas.iter().any(|one| one.group.0 == group && one.leads));
+        assert_eq!(world.node(1).members()[&group], admitted);
+        assert_eq!(
+            replicated.try_recv().ok(),
+            None,
+            "it replicated without a report"
+        );
+
+        // Only the reports can reveal that it is outdated.
+        drop_between(&world.net, |from, to, what| {
+            (from == 1 || to == 1) && !matches!(what, ask::What::Boot(_))
+        });
+        seconds(5).await;
+        drop_between(&world.net, |_, _, _| false);
+        seconds(5).await;
+        let damage = world.node(1).status().await.damage.join("\n");
+        let expected = format!("g{group}: the replica has diverged");
+        assert!(damage.contains(&expected), "{damage}");
+        world.all_is_there(&others, VALUES).await;
     });
 }

@@ -68,6 +68,8 @@ enum StepError {
     Refused(Box<ApplyResult>),
     #[error("node {0} is no longer assigned to this group")]
     NotWanted(u64),
+    #[error("node {0} has not reported its log since this node started")]
+    NoReport(u64),
     /// A learner must catch up fully before it is admitted. There is no deadline for that.
     #[error("node {node} is still missing {what}")]
     Incomplete { node: u64, what: String },
@@ -81,6 +83,7 @@ impl StepError {
             StepError::Raft(RaftError::NotLeader)
             | StepError::Refused(_)
             | StepError::NotWanted(_)
+            | StepError::NoReport(_)
             | StepError::Incomplete { .. } => None,
             StepError::Raft(_) | StepError::Learner(_) => Some(JobError::transient(self)),
             StepError::Kv(error) => Some(error.clone().into()),
@@ -289,6 +292,16 @@ struct Driver<'a> {
 }
 
 impl Driver<'_> {
+    /// A restored disk may hold an old admission. Resuming it could overwrite that node's newer log.
+    async fn change_voters(&self, to: &BTreeSet<u64>) -> Result<(), StepError> {
+        let is_awaited = |node: &&u64| self.peers.awaits_report(NodeId(**node), self.group.id);
+        if let Some(node) = to.iter().find(is_awaited) {
+            return Err(StepError::NoReport(*node));
+        }
+        within(self.raft.change_voters(to)).await?;
+        Ok(())
+    }
+
     async fn take(
         &self,
         observed: &ObservedMembership,
@@ -351,9 +364,9 @@ impl Driver<'_> {
                 }
                 // No other node took over. openraft keeps this leader until the others have
                 // committed the change that removes it.
-                within(self.raft.change_voters(&after(observed))).await?;
+                self.change_voters(&after(observed)).await?;
             }
-            MembershipStep::ChangeVoters(to) => within(self.raft.change_voters(&to)).await?,
+            MembershipStep::ChangeVoters(to) => self.change_voters(&to).await?,
             MembershipStep::Retired(node) => {
                 self.commit(Body::Retired(wire::Retired { node, term }))
                     .await?;

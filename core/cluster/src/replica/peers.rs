@@ -29,6 +29,13 @@ pub trait Peers: Send + Sync + 'static {
     /// Whether enough voters have confirmed this boot for the local replica's vote to count.
     fn is_boot_confirmed(&self, group: GroupId) -> bool;
 
+    /// Whether the local replica, which started as the only voter, has yet to learn if `node` has a
+    /// newer log.
+    #[doc(hidden)]
+    fn awaits_report(&self, _node: NodeId, _group: GroupId) -> bool {
+        false
+    }
+
     /// The recently measured round trip to a node.
     fn round_trip(&self, node: NodeId) -> Option<Duration>;
 

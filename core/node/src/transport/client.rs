@@ -66,6 +66,10 @@ impl Peers for TransportPeers {
             .is_some_and(|member| self.0.may_take_part(&member))
     }
 
+    fn awaits_report(&self, node: NodeId, group: GroupId) -> bool {
+        self.0.replication_guard.holds(node, group)
+    }
+
     fn since_last_contact(&self, node: NodeId) -> Option<Duration> {
         self.0.last_contact.lock().get(&node).map(|at| at.elapsed())
     }
