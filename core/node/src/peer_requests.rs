@@ -148,7 +148,7 @@ impl Inner {
             }
         }
         if let ask::What::Boot(asked) = what {
-            let answer = self.boots.answer(from, asked).await;
+            let answer = Box::pin(self.boots.answer(from, asked)).await;
             return answer.map_or_else(failed, reply::What::Booted);
         }
         if self.boots.refuses(from) {
@@ -261,6 +261,7 @@ impl Inner {
         }
     }
 
+    /// Large handlers are boxed, because the task of every append would otherwise have their size.
     async fn answer_for_member(
         &self,
         member: &Arc<Group>,
@@ -292,38 +293,44 @@ impl Inner {
             ask::What::Propose(propose) => {
                 reply::What::Proposed(member.propose_for_peer(propose).await)
             }
-            ask::What::ReadIndex(_) => reply::What::ReadAt(member.read_index_for_peer().await),
+            ask::What::ReadIndex(_) => {
+                reply::What::ReadAt(Box::pin(member.read_index_for_peer()).await)
+            }
             ask::What::StoreFrame(asked) => {
                 // A claim would count this node's copy of the frame, which is unsafe if the disk
                 // was restored from an old copy.
                 if !self.may_take_part(member) {
                     return failed(NOT_CONFIRMED);
                 }
-                reply::What::FrameStored(receive::store_frame_for_peer(member, asked).await)
+                reply::What::FrameStored(
+                    Box::pin(receive::store_frame_for_peer(member, asked)).await,
+                )
             }
             ask::What::FetchFrame(asked) => {
-                let fetched = fetch::frame_for_peer(member, asked).await;
+                let fetched = Box::pin(fetch::frame_for_peer(member, asked)).await;
                 fetched.map_or_else(failed, reply::What::Fetched)
             }
             ask::What::FetchPayload(asked) => {
-                let fetched = fetch::payload_for_peer(member, asked).await;
+                let fetched = Box::pin(fetch::payload_for_peer(member, asked)).await;
                 fetched.map_or_else(failed, reply::What::Fetched)
             }
             ask::What::Confirm(_) => {
                 if !self.may_take_part(member) {
                     return failed(NOT_CONFIRMED);
                 }
-                let confirmed = completeness::for_leader(member).await;
+                let confirmed = Box::pin(completeness::for_leader(member)).await;
                 confirmed.map_or_else(failed, reply::What::Confirmed)
             }
-            ask::What::Rows(asked) => reply::What::Rows(member.rows_for_peer(asked).await),
+            ask::What::Rows(asked) => {
+                reply::What::Rows(Box::pin(member.rows_for_peer(asked)).await)
+            }
             ask::What::Touch(asked) => reply::What::Touched(keepalive::for_peer(member, asked)),
             ask::What::Piece(asked) => {
-                let piece = member.replica.outgoing_snapshots.piece(asked).await;
+                let piece = Box::pin(member.replica.outgoing_snapshots.piece(asked)).await;
                 piece.map_or_else(not_sent, reply::What::Piece)
             }
             ask::What::Payloads(asked) => {
-                let payloads = member.replica.outgoing_snapshots.payloads(asked).await;
+                let payloads = Box::pin(member.replica.outgoing_snapshots.payloads(asked)).await;
                 // A former leader that has left the group meanwhile would report its payloads as dropped.
                 if member.is_remote() {
                     return reply::What::CheckpointGone(peer::CheckpointGone {});
@@ -338,16 +345,17 @@ impl Inner {
                 installed.map_or_else(failed, reply::What::Installed)
             }
             ask::What::HandOver(asked) => {
-                let done = balance::hand_over(member, NodeId(asked.to)).await;
+                let done = Box::pin(balance::hand_over(member, NodeId(asked.to))).await;
                 reply::What::HandedOver(peer::HandedOver { done })
             }
             ask::What::BringBack(_) => {
                 if !self.may_take_part(member) || !self.boots.is_newest(from, boot) {
                     return failed("a boot is not confirmed yet");
                 }
-                let brought = member.snapshot_for_repair().await;
+                let brought = Box::pin(member.snapshot_for_repair()).await;
                 if let Ok(offer) = &brought
-                    && let Err(error) = diverged::check_receiver(member, from, offer).await
+                    && let Err(error) =
+                        Box::pin(diverged::check_receiver(member, from, offer)).await
                 {
                     return failed(error);
                 }

@@ -221,6 +221,27 @@ fn response_to_a_heartbeat_is_sent_with_the_next_heartbeat() {
 }
 
 #[test]
+fn heartbeats_keep_idle_nodes_ready_only_while_they_reach_each_other() {
+    run(12, async {
+        let (nodes, _) = asleep(12).await;
+        nodes.net.tap(|sent| {
+            if let Some(Content::Ask(request)) = peer::Message::decode(sent.message.clone()).unwrap().content {
+                assert!(!matches!(request.what, Some(ask::What::ReadTerms(terms)) if sent.from != 1 && terms.groups == [0]));
+            }
+            Delivery::Normal
+        });
+        clock::sleep(7 * SECOND).await;
+        assert!((1..=3).all(|node| nodes.node(node).ready().is_ok()));
+        nodes.net.tap(|_| Delivery::Normal);
+        // The followers still hear the leader.
+        cut_to_1(&nodes);
+        nodes.net.cut(2, 3);
+        clock::sleep(8 * SECOND).await;
+        assert!((1..=3).all(|node| nodes.node(node).ready().is_err()));
+    });
+}
+
+#[test]
 fn one_follower_that_is_refused_cannot_depose_the_leader() {
     run(7, async {
         let (nodes, _) = asleep(7).await;

@@ -143,7 +143,7 @@ impl<'a> OpenStore<'a> {
             if let Some(why) = refused {
                 return ServeError::Refused(why);
             }
-            tokio::time::sleep(Duration::from_millis(500)).await;
+            minikv_base::env::clock::next_poll(Duration::from_millis(500)).await;
         }
     }
 

@@ -98,6 +98,14 @@ impl Group {
         self.read_position().await.is_some()
     }
 
+    /// Whether recent heartbeats suggest that a read would succeed. No read may rely on this.
+    #[doc(hidden)]
+    pub fn is_idle_and_connected(&self) -> bool {
+        matches!(self.status(), MemberStatus::Serving { .. })
+            && !self.has_unreadable_rows()
+            && self.raft().is_some_and(|raft| raft.is_idle_and_connected())
+    }
+
     /// A position that covers every write acknowledged before this call. `None` if the first attempt
     /// does not confirm one.
     pub(crate) async fn read_position(&self) -> Option<ReadPosition> {

@@ -17,13 +17,14 @@
 
 use std::time::Duration;
 
+use minikv_base::env::clock;
 use minikv_base::ids::NodeId;
 use minikv_proto::peer;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 
 use super::handle::RaftHandle;
-use super::sleep_state::{AwakeGuard, Role};
+use super::sleep_state::{Activity, AwakeGuard, Role};
 use super::timeouts::{ELECTION_TIMEOUT, LEADER_LEASE};
 use super::wire::{id_out, vote_out};
 
@@ -53,6 +54,23 @@ impl RaftHandle {
         self.among
             .as_ref()
             .is_some_and(|among| among.sleep.activity.lock().asleep.is_some())
+    }
+
+    /// Whether node heartbeats show that the leader has recently reached all members.
+    pub(crate) fn is_idle_and_connected(&self) -> bool {
+        let Some(among) = &self.among else {
+            return false;
+        };
+        let Activity {
+            asleep,
+            heartbeat_at,
+            ..
+        } = *among.sleep.activity.lock();
+        match asleep {
+            Some(Role::Leader) => self.idle_leader().is_some(),
+            Some(Role::Follower(_)) => heartbeat_at.is_some_and(|at| at.elapsed() < LEADER_LEASE),
+            None => false,
+        }
     }
 
     /// Wakes a follower whose leader is silent, and a leader that is no longer idle.
@@ -150,6 +168,7 @@ impl RaftHandle {
             activity.asleep = Some(Role::Follower(vote));
             among.pace.slowdown.stop();
         }
+        activity.heartbeat_at = Some(clock::now());
         among.pace.note_leader_alive();
         true
     }

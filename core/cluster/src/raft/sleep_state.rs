@@ -24,6 +24,8 @@ pub(super) struct Activity {
     /// Calls into openraft that are pending.
     pub(super) calls: u32,
     used_at: Instant,
+    /// When this follower last accepted a node heartbeat.
+    pub(super) heartbeat_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -53,6 +55,7 @@ impl SleepState {
             asleep: None,
             calls: 0,
             used_at: clock::now(),
+            heartbeat_at: None,
         });
         SleepState { pace, activity }
     }

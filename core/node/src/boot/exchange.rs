@@ -58,7 +58,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// of other boots later.
 const REPEAT_INTERVAL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(10);
 /// Within those bounds, the interval grows with the cluster, which keeps the rate of messages low.
-const REPEAT_INTERVAL_PER_PEER: Duration = Duration::from_millis(500);
+const REPEAT_INTERVAL_PER_PEER: Duration = Duration::from_secs(1);
 
 /// Why a boot was not confirmed. The request is retried.
 #[derive(Debug, thiserror::Error)]

@@ -1,7 +1,8 @@
 //! Whether this node reaches a majority, for readiness probes.
 //!
 //! Always true: a node is ready if a linearizable read of group 0 succeeded within the last five
-//! seconds. Every request begins with such a read, so this matches what a client would see.
+//! seconds. Every request begins with such a read, so this matches what a client would see. While
+//! the group is idle, its heartbeats take the place of the read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,9 +41,12 @@ impl Majority {
             // Goes through another node if this one has no replica of group 0.
             let read = async {
                 let directory = router.directory()?;
-                if directory.is_remote() && directory.is_confirmed().await {
+                if directory.is_idle_and_connected()
+                    || (directory.is_remote() && directory.is_confirmed().await)
+                {
                     return Ok(());
                 }
+
                 directory.query(read::cluster).await.map(drop)
             };
             let mut interval = CHECK_INTERVAL;

@@ -1,6 +1,7 @@
 //! Runs the handler of a peer's request, within its timeout and the memory budget, and sends the
 //! response.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use minikv_base::env::clock::{self, Instant};
@@ -79,7 +80,8 @@ impl Inner {
             Some(Request::Peer(ask::What::Heartbeat(heartbeat))) => heartbeat.groups.len(),
             _ => 0,
         };
-        let handler = async {
+        // Pinned here, because the task would otherwise hold a copy for each use.
+        let handler = pin!(async {
             match request {
                 Some(Request::Peer(what)) => {
                     Response::Peer(self.answer(from, boot, group, what).await)
@@ -91,7 +93,7 @@ impl Inner {
                 // for its timeout.
                 None => Response::Peer(peer_requests::not_known_here(self.node)),
             }
-        };
+        });
         let response = if is_read_only {
             match clock::timeout_at(deadline, handler).await {
                 Ok(response) => response,
