@@ -83,6 +83,8 @@ mod sim_tests;
 mod sleep_tests;
 #[cfg(test)]
 mod snapshot_resume_tests;
+#[cfg(test)]
+mod spare_stage_tests;
 mod start;
 mod start_cleanup;
 mod start_error;

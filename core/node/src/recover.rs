@@ -323,6 +323,9 @@ fn describe(bytes: &bytes::Bytes, directory: Option<&Group>) -> String {
     let Some(body) = frame.entry.body else {
         return "an entry written by a newer version".to_owned();
     };
+    if let Command::OpenSpareStage(_) = Command::decode(&body) {
+        return "preparation for a later upload".to_owned();
+    }
     let body = match Command::decode(&body)
         .lease()
         .and_then(|lease| lease.stage.clone())

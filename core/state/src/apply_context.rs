@@ -247,7 +247,10 @@ impl<'a> ApplyContext<'a> {
 
     // ---- targets ----
 
-    fn vshard_row(&mut self, vshard: VShard) -> Result<Option<row::Vshard>, EngineError> {
+    pub(super) fn vshard_row(
+        &mut self,
+        vshard: VShard,
+    ) -> Result<Option<row::Vshard>, EngineError> {
         if self.vshard.is_none_or(|(last, _)| last != vshard) {
             let row = self.ledger.row(&keys::vshard(vshard))?;
             self.vshard = row.map(|row| (vshard, row));

@@ -122,12 +122,28 @@ impl ApplyContext<'_> {
         let id = StageId::of_row(staged.stage.as_ref())?;
         let stage: Option<row::Stage> = self.ledger.row(&keys::stage(place.vshard, id))?;
         let stage = stage.ok_or(Refusal::StageGone)?;
+        let stage = self.bind_if_spare(place, id, stage)?;
         let is_same =
             stage.bucket == place.bucket.0 && stage.key == place.key && stage.upload == upload;
         if !is_same || stage.held_by.is_some() {
             return Err(Refusal::StageGone.into());
         }
         Ok((id, stage))
+    }
+
+    /// Turns a spare stage into an ordinary stage of this key. Returns any other stage unchanged.
+    pub(super) fn bind_if_spare(
+        &mut self,
+        place: &WriteTarget,
+        id: StageId,
+        mut stage: row::Stage,
+    ) -> Result<row::Stage, Stop> {
+        if is_spare(&stage) {
+            (stage.bucket, stage.key) = (place.bucket.0, place.key.clone());
+            self.charge(place.bucket, stage_room(&stage, 1))?;
+            self.ledger.put_row(keys::stage(place.vshard, id), &stage)?;
+        }
+        Ok(stage)
     }
 
     /// Turns the chunks of a stage into content for a transaction that is not decided yet. An appended
@@ -190,7 +206,9 @@ impl ApplyContext<'_> {
     pub fn end_stage(&mut self, place: (VShard, StageId), stage: &row::Stage) -> Result<(), Stop> {
         let (vshard, id) = place;
         self.ledger.delete(keys::stage(vshard, id))?;
-        self.charge(BucketId(stage.bucket), stage_room(stage, -1))?;
+        if !is_spare(stage) {
+            self.charge(BucketId(stage.bucket), stage_room(stage, -1))?;
+        }
         self.dropped.push(Dropped::Stage(vshard, id));
         self.end_lease(vshard, id)
     }
@@ -213,6 +231,11 @@ impl ApplyContext<'_> {
         }
         self.forget_missing_copies(id)
     }
+}
+
+/// See `stage`. No object has an empty key.
+pub(super) fn is_spare(stage: &row::Stage) -> bool {
+    stage.key.is_empty()
 }
 
 /// The quota that a stage reserves.

@@ -21,6 +21,7 @@
 //!   version 14  small objects in packs; records of who placed fragments
 //!   version 15  the key index; pages that replicas compute; long entries of puts; rate limits of tenants
 //!   version 16  imported version IDs and times; broker targets; a key ring protected by a KMS
+//!   version 17  spare stages
 //! ```
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -43,7 +44,7 @@ impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(16);
+    pub const NEWEST: ClusterVersion = ClusterVersion(17);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -99,6 +100,8 @@ pub const PRESERVED_HISTORY: ClusterVersion = ClusterVersion(16);
 pub const BROKER_TARGETS: ClusterVersion = ClusterVersion(16);
 /// A key ring that a KMS protects needs this version.
 pub const EXTERNAL_KMS: ClusterVersion = ClusterVersion(16);
+/// `Command::OpenSpareStage` needs this version.
+pub const SPARE_STAGES: ClusterVersion = ClusterVersion(17);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
@@ -106,6 +109,7 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Command::Append(_) => DIRECT_WRITES,
         Command::Pack(_) => PACK_COMMANDS,
         Command::BuildKeyIndex => KEY_INDEX,
+        Command::OpenSpareStage(_) => SPARE_STAGES,
         Command::Released(body) => needed_by_released(body),
     }
 }

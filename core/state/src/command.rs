@@ -22,6 +22,7 @@ use super::entry::Body;
 const APPEND_TABLE: u32 = 256;
 const PACK_TABLE: u32 = 257;
 const KEY_INDEX_TABLE: u32 = 258;
+const SPARE_STAGE_TABLE: u32 = 259;
 
 /// A decoded body. A malformed command is still committed, and apply rejects it.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ pub enum Command<'a> {
     Pack(Result<packs::command::What, Malformed>),
     /// Indexes the next keys.
     BuildKeyIndex,
+    /// Opens a stage for any key of a shard.
+    OpenSpareStage(Result<VShard, Malformed>),
     /// A body that means what `entry.proto` calls it.
     Released(&'a Body),
 }
@@ -56,6 +59,10 @@ impl Command<'_> {
                 Command::Pack(what.ok_or(Malformed("command for packs")))
             }
             KEY_INDEX_TABLE => Command::BuildKeyIndex,
+            SPARE_STAGE_TABLE => Command::OpenSpareStage(match put.value.as_deref() {
+                Some(&[vshard]) => Ok(VShard(vshard)),
+                _ => Err(Malformed("shard of a spare stage")),
+            }),
             _ => return None,
         })
     }
@@ -94,6 +101,11 @@ pub fn pack(what: packs::command::What) -> Body {
 /// Encodes `Command::BuildKeyIndex`, which does nothing once the index is complete.
 pub fn build_key_index() -> Body {
     opaque(KEY_INDEX_TABLE, None)
+}
+
+/// Encodes `Command::OpenSpareStage`.
+pub fn open_spare_stage(vshard: VShard) -> Body {
+    opaque(SPARE_STAGE_TABLE, Some(vec![vshard.0].into()))
 }
 
 fn opaque(table: u32, value: Option<Bytes>) -> Body {

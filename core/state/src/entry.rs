@@ -10,6 +10,7 @@
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
+use minikv_base::ids::{StageId, VShard};
 use minikv_base::types::content::Malformed;
 use minikv_base::types::{Conditions, NewVersion, Staged};
 use minikv_proto::entry as wire;
@@ -131,6 +132,17 @@ pub fn new_version(version: &NewVersion) -> Option<wire::NewVersion> {
         tags: version.tags.clone(),
         lock: version.lock.to_row(),
         ttl_ms: ttl_to_wire(version.ttl),
+    })
+}
+
+/// Ends these stages without a claim.
+pub fn abandon(stages: &[(VShard, StageId)]) -> Body {
+    let stages = stages.iter().map(|(vshard, stage)| wire::StageAt {
+        vshard: u32::from(vshard.0),
+        stage: Some(stage.to_row()),
+    });
+    Body::Abandon(wire::Abandon {
+        stages: stages.collect(),
     })
 }
 

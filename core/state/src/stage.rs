@@ -1,18 +1,21 @@
 //! Stages: quota is reserved and chunks may be written, but nothing is visible yet. Claims are in
 //! `claim`.
 //!
+//! A *spare* stage is opened before its upload is known. It has no bucket or key and reserves no
+//! quota, until a claim or an extension binds it to a key of its shard.
+//!
 //! Always true:
 //! * A claim applies only to an open stage, so a late one changes nothing and no tombstone is needed.
 //! * A stage ends with its claim, with the final rejection of its claim, or by being abandoned.
 
-use minikv_base::ids::StageId;
+use minikv_base::ids::{StageId, VShard};
 use minikv_base::types::Refusal;
 use minikv_base::types::content::{upload_name, vshard_of};
 use minikv_proto::{entry as wire, row};
 
 use super::apply_context::{ApplyContext, Stop, unsupported};
-use super::apply_result::Done;
-use super::claim::stage_room;
+use super::apply_result::{Done, TryAgain};
+use super::claim::{is_spare, stage_room};
 use super::put::MAX_SIZE;
 use super::usage::Delta;
 use super::{conditions, keys};
@@ -54,13 +57,24 @@ impl ApplyContext<'_> {
         Ok(Done::Stage(id))
     }
 
+    pub fn open_spare_stage(&mut self, vshard: VShard) -> Result<Done, Stop> {
+        self.vshard_row(vshard)?.ok_or(TryAgain::Moved(0))?;
+        let id = self.stage_id()?;
+        let stage = row::Stage {
+            opened_ms: self.now_ms,
+            ..row::Stage::default()
+        };
+        self.ledger.put_new_row(keys::stage(vshard, id), &stage)?;
+        Ok(Done::Stage(id))
+    }
+
     /// Increases the reservation of a stage without a declared length. Never decreases it.
     pub fn extend_stage(&mut self, extend: &wire::ExtendStage) -> Result<Done, Stop> {
         let place = self.place(extend.target.as_ref())?;
         let id = StageId::of_row(extend.stage.as_ref())?;
         let key = keys::stage(place.vshard, id);
         let stage: Option<row::Stage> = self.ledger.row(&key)?;
-        let mut stage = stage.ok_or(Refusal::StageGone)?;
+        let mut stage = self.bind_if_spare(&place, id, stage.ok_or(Refusal::StageGone)?)?;
         if stage.bucket != place.bucket.0 || stage.key != place.key || extend.reserve > MAX_SIZE {
             return Err(Refusal::StageGone.into());
         }
@@ -90,7 +104,7 @@ impl ApplyContext<'_> {
         Ok(Done::Nothing)
     }
 
-    /// Ends the stage of a claim that was finally rejected, if the stage belongs to this key.
+    /// Ends the stage of a claim that was finally rejected, if the stage is spare or belongs to this key.
     pub fn end_refused_stage(
         &mut self,
         target: Option<&wire::Target>,
@@ -112,7 +126,10 @@ impl ApplyContext<'_> {
         };
         let stage: Option<row::Stage> = self.ledger.row(&keys::stage(vshard, id))?;
         let ours = |stage: &row::Stage| {
-            stage.bucket == target.bucket && stage.key == target.key && stage.held_by.is_none()
+            is_spare(stage)
+                || (stage.bucket == target.bucket
+                    && stage.key == target.key
+                    && stage.held_by.is_none())
         };
         match stage.filter(ours) {
             Some(stage) => self.end_stage((vshard, id), &stage),

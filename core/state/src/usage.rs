@@ -226,6 +226,9 @@ pub(super) mod recount {
                 );
             } else if keys::parse_stage(&key).is_some() {
                 let stage = row::Stage::decode(row).unwrap();
+                if crate::claim::is_spare(&stage) {
+                    continue;
+                }
                 let usage = usage.entry(BucketId(stage.bucket)).or_default();
                 usage.reserved += stage.reserved;
                 usage.reserved_versions += u64::from(stage.upload.is_empty());

@@ -555,6 +555,9 @@ impl Simulation {
                 self.trace.reach(RareState::DataMoved);
             }
         }
+        if self.request_steps.has_used_spare_stage() {
+            self.trace.reach(RareState::SpareStageUsed);
+        }
         if self.plan.faults.is_empty() {
             let broken = elections::check(&terms, &self.agreement.terms());
             self.outcome.broken.extend(broken);

@@ -71,6 +71,10 @@ pub(super) async fn put_if(
     conditions: Conditions,
 ) -> Result<Written, KvError> {
     let is_direct = may_be_direct(bytes.len());
+    // On some nodes of some seeds.
+    if bytes.len().is_multiple_of(97) {
+        kv.expect_uploads(std::time::Duration::from_secs(20));
+    }
     put_with(kv, bucket, key, bytes, etag, conditions, is_direct).await
 }
 

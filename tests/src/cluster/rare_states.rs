@@ -55,6 +55,8 @@ rare_states! {
     CompactionInRequest = "compaction-in-request",
     /// Compaction moved live data.
     DataMoved = "data-moved",
+    /// An upload used a stage that was opened before it arrived.
+    SpareStageUsed = "spare-stage-used",
 }
 
 /// A run of this many seeds must reach every state.

@@ -22,6 +22,7 @@ use minikv_core::env::sim::{Delivery, SentMessage};
 use minikv_proto::entry::{self, entry::Body};
 use minikv_proto::peer::{self, appended, ask, frame_stored, message::Content, reply};
 use minikv_proto::row;
+use minikv_state::command::Command;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::oneshot;
@@ -115,6 +116,9 @@ struct StepTracker {
     waiting: Vec<Waiting>,
     held: BTreeMap<u64, Held>,
     holds: u64,
+    /// By group and index.
+    spare_stages: BTreeSet<(u32, u64)>,
+    has_used_spare_stage: bool,
 }
 
 /// Pending requests are forgotten once there are more than this.
@@ -157,6 +161,10 @@ impl RequestSteps {
             }
             None => Delivery::Normal,
         }
+    }
+
+    pub(super) fn has_used_spare_stage(&self) -> bool {
+        self.seen.lock().has_used_spare_stage
     }
 
     /// Waits for this event. Returns `None` on timeout.
@@ -349,9 +357,22 @@ impl StepTracker {
         self.waiting.retain(|waiting| !waiting.seen.is_closed());
     }
 
+    fn note_spare_stage(&mut self, group: u32, index: u64, body: &Body) {
+        if let Command::OpenSpareStage(_) = Command::decode(body) {
+            self.spare_stages.insert((group, index));
+        } else if let Body::Put(put) = body
+            && let Some(content) = &put.content
+            && let Some(entry::new_content::Kind::Staged(staged)) = &content.kind
+            && let Some(stage) = &staged.stage
+        {
+            self.has_used_spare_stage |= self.spare_stages.contains(&(group, stage.index));
+        }
+    }
+
     /// Classifies an entry. `index` is 0 if it is not in the log yet.
     fn entry(&mut self, group: u32, index: u64, data: &Bytes) -> Option<EntryStep> {
         let entry = entry::Entry::decode_length_delimited(data.clone()).ok()?;
+        self.note_spare_stage(group, index, entry.body.as_ref()?);
         let mut command = entry.command.map(|of| (of.session, of.sequence));
         let gateway = |seen: &StepTracker| seen.sessions.get(&(group, command?.0)).copied();
         let coordinator = |seen: &StepTracker, name: Option<row::TxnName>| {

@@ -26,6 +26,7 @@ use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::content::ChunkRun;
 use minikv_base::types::{KvError, Staged};
 use minikv_state::command::Evidence;
+use minikv_state::entry;
 use minikv_storage::log::Stream;
 
 use super::replicate::Replicator;
@@ -299,15 +300,8 @@ async fn end_and_abandon(group: &Group, vshard: VShard, stage: StageId) {
 
 /// Proposes an entry that abandons a stage. If that fails, `leader::sweep` does it later.
 pub async fn abandon(group: &Group, vshard: VShard, stage: StageId) {
-    use minikv_proto::entry::{Abandon, StageAt};
-    let body = Abandon {
-        stages: vec![StageAt {
-            vshard: u32::from(vshard.0),
-            stage: Some(stage.to_row()),
-        }],
-    };
     match group
-        .propose_idempotent(minikv_state::entry::Body::Abandon(body))
+        .propose_idempotent(entry::abandon(&[(vshard, stage)]))
         .await
     {
         Ok(_) => group.memory.forget(stage),

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 /// The minimum time before a stage that was opened or touched in this term counts as idle. Even a
 /// live upload shows no activity before its first byte, or between its last byte and the claim.
-const MIN_IDLE: Duration = Duration::from_secs(60);
+pub(crate) const MIN_IDLE: Duration = Duration::from_secs(60);
 
 /// A leader's unreplicated state. See the module documentation.
 pub struct LeaderMemory {

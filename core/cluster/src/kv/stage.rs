@@ -1,17 +1,22 @@
 //! Receives a large body into an open stage.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use minikv_base::env::clock;
 use minikv_base::ids::StageId;
-use minikv_base::types::{Bucket, Conditions, KvError, NewContent, Refusal, Staged, UploadId};
+use minikv_base::types::{
+    AccountId, Bucket, Conditions, KvError, NewContent, Refusal, Staged, UploadId,
+};
 use minikv_proto::append::take_lease;
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::Done;
+use minikv_state::cluster_version::SPARE_STAGES;
 use minikv_state::entry::{self, Body};
-use minikv_state::read::StoredPack;
+use minikv_state::read::{self, StoredPack};
+use minikv_storage::engine::unreadable;
 use minikv_storage::log::WriteKind;
 
 use super::Kv;
@@ -23,6 +28,9 @@ use crate::pack::lease_command;
 
 /// The initial reservation for a body without a declared length. It is extended as the body grows.
 const FIRST_RESERVE: u64 = 4 << 20;
+
+/// A longer body gains little from a spare stage.
+const MAX_SPARE_BYTES: u64 = 4 << 20;
 
 /// How often a writer asks for another pack if the one that it was offered has been taken.
 const LEASE_ATTEMPTS: usize = 2;
@@ -66,6 +74,13 @@ impl StageRequest {
             is_direct: true,
             ..self
         }
+    }
+
+    fn may_use_spare(&self) -> bool {
+        self.is_direct
+            && self.conditions.is_none()
+            && self.upload.is_empty()
+            && self.declared.is_some_and(|len| len <= MAX_SPARE_BYTES)
     }
 
     fn reserve(&self) -> u64 {
@@ -161,8 +176,8 @@ impl Kv {
         self.inner.inline_bytes
     }
 
-    /// Commits the entry that opens the stage. If the body is known to be large, that entry also
-    /// leases a pack.
+    /// Takes a spare stage, or commits an entry that opens one. If the body is known to be large, that
+    /// entry also leases a pack.
     async fn commit_stage(
         &self,
         plan: &mut CommandPlan<'_>,
@@ -197,11 +212,53 @@ impl Kv {
                 drives.count_fallback();
                 plan.restart_timeout();
             }
+            _ if self.inner.is_clustered && request.may_use_spare() => {
+                if let Some(stage) = self.take_spare_stage(plan)? {
+                    return Ok((stage, None));
+                }
+            }
             _ => {}
         }
         let open = |target| Body::OpenStage(request.entry(target));
         let opened = plan.run(WriteKind::Ordinary, &[], open).await?;
         Ok((opened_stage(opened)?, direct))
+    }
+
+    /// For simulations, which have few uploads: opens stages ahead for this long, as a busy node does.
+    #[doc(hidden)]
+    pub fn expect_uploads(&self, time: Duration) {
+        self.router().spare_stages.expect_uploads(time);
+    }
+
+    /// Under a quota or on a full disk, an upload opens its own stage, so that it is rejected before
+    /// its body is sent. Stale rows do no harm here, because the claim checks the quota again.
+    fn take_spare_stage(&self, plan: &CommandPlan<'_>) -> Result<Option<StageId>, KvError> {
+        let (router, group) = (self.router(), &plan.route.group);
+        if self.cluster_version() < SPARE_STAGES
+            || group.is_remote()
+            || group.has_unreadable_rows()
+            || group.may_propose().is_err()
+            || !group.log.room().admits(WriteKind::Ordinary)
+        {
+            return Ok(None);
+        }
+        let view = group.replica.view();
+        for account in [
+            AccountId::Bucket(plan.bucket.id),
+            AccountId::Tenant(plan.bucket.tenant),
+        ] {
+            if read::account(&*view, account)
+                .map_err(unreadable)?
+                .0
+                .is_some()
+            {
+                return Ok(None);
+            }
+        }
+        let map = router.map();
+        Ok(router
+            .spare_stages
+            .take(group, plan.route.vshard, map.of_group(group.id)))
     }
 
     /// Opens the stage together with a lease. `None` if it has opened nothing.

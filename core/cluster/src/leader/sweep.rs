@@ -30,7 +30,7 @@ use minikv_base::types::KvError;
 use minikv_base::types::content::Content;
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::{ApplyResult, Done};
-use minikv_state::entry::Body;
+use minikv_state::entry::{self, Body};
 use minikv_state::free_list::MAX_RELEASED;
 use minikv_state::group_time::UntrustedPeriods;
 use minikv_state::intent::TxnState;
@@ -153,19 +153,12 @@ async fn abandon_stages(group: &Group, limits: &SweepLimits) -> Result<(), KvErr
     drop(view);
     group.memory.only_open(&open);
     for some in due.chunks(BATCH) {
-        let stages = some.iter().map(|(vshard, stage)| wire::StageAt {
-            vshard: u32::from(vshard.0),
-            stage: Some(stage.to_row()),
-        });
-        let body = Body::Abandon(wire::Abandon {
-            stages: stages.collect(),
-        });
         // Mark the stages as abandoned before proposing the entry: a writer that wakes up now must
         // not continue.
         for (_, stage) in some {
             group.memory.forget(*stage);
         }
-        group.propose_idempotent(body).await?;
+        group.propose_idempotent(entry::abandon(some)).await?;
     }
     Ok(())
 }

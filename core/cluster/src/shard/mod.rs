@@ -15,4 +15,5 @@ pub mod planner;
 pub(crate) mod put_queue;
 pub mod router;
 pub(crate) mod shared_entry;
+pub(crate) mod spare_stages;
 pub(crate) mod waiting_writes;

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use super::map::{ShardMap, ShardOwner};
 use super::put_queue::PutQueues;
+use super::spare_stages::SpareStages;
 use super::waiting_writes::WaitingWrites;
 use crate::group::Group;
 use crate::group::cluster_cache::ClusterCache;
@@ -31,6 +32,7 @@ pub struct Router {
     /// Writes that wait for a quota share.
     pub waiting: WaitingWrites,
     pub(crate) put_queues: PutQueues,
+    pub(crate) spare_stages: SpareStages,
 }
 
 /// Counts work that continues after its response was sent. A clean shutdown waits for it.
@@ -99,6 +101,7 @@ impl Router {
             jobs: Jobs::default(),
             waiting: WaitingWrites::default(),
             put_queues: PutQueues::default(),
+            spare_stages: SpareStages::default(),
         }
     }
 

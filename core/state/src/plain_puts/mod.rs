@@ -302,3 +302,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 }
+
+/// The session that proposes an entry. `None` unless the entry has only plain puts.
+pub fn session_of(encoded: &[u8]) -> Option<u64> {
+    Some(PlainEntry::parse(encoded)?.header.command?.session)
+}

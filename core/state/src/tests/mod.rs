@@ -72,6 +72,8 @@ mod scans;
 #[cfg(test)]
 mod sessions;
 #[cfg(test)]
+mod spare_stages;
+#[cfg(test)]
 mod tags;
 #[cfg(test)]
 mod transactions;
