@@ -12,14 +12,16 @@ use bytes::Bytes;
 use minikv_base::env::clock;
 use minikv_base::env::{Env, task};
 use minikv_base::ids::{GroupId, NodeId, PayloadId, VShard};
-use minikv_cluster::group::Group;
+use minikv_cluster::group::{Group, checkpoint};
 use minikv_cluster::repair::completeness;
 use minikv_cluster::replica::snapshot_receiver;
 use minikv_cluster::store::search::Completeness;
 use minikv_proto::peer;
-use minikv_sim::{Poller, Scope, SimDisk, SimNet, run};
+use minikv_sim::{Delivery, Poller, Scope, SimDisk, SimNet, run};
+use minikv_state::read;
 use minikv_storage::log::{LogEntry, LogId, LogItem};
 
+use super::cluster_tests::Nodes;
 use super::storage::Storage;
 use super::tests::{get, make_bucket, put};
 use super::{Cluster, Founders, Limits, Node, NodeOptions};
@@ -356,5 +358,50 @@ fn snapshot_receiver_keeps_only_the_payloads_of_its_own_log_in_memory() {
         let segments = node.store.places.segments();
         let live: u64 = segments.iter().map(|(_, _, live)| live.items).sum();
         assert_eq!(live, 600);
+    });
+}
+
+#[test]
+fn missing_copy_is_fetched_only_after_its_write_could_have_finished() {
+    run(21, async {
+        let nodes = Nodes::start(21, 3, |_| {}, |it| it.data_groups = 1).await;
+        let bucket = make_bucket(&nodes.node(1).kv(), "b").await;
+        nodes.net.tap(|sent| {
+            let message: peer::Message = prost::Message::decode(sent.message.clone()).unwrap();
+            match message.content {
+                Some(peer::message::Content::Ask(peer::Ask {
+                    what: Some(peer::ask::What::StoreFrame(_)),
+                    ..
+                })) if sent.to == 3 => Delivery::Held,
+                _ => Delivery::Normal,
+            }
+        });
+        put(&nodes.node(1).kv(), &bucket, "k", vec![1; 5_000].into()).await;
+        for expected in [1, 0] {
+            clock::sleep(Duration::from_millis(400)).await;
+            let view = group(nodes.node(3)).replica.view();
+            assert_eq!(read::missing_count(&*view, 3).unwrap(), expected);
+        }
+    });
+}
+
+/// Small memtables and compaction make many checkpoints while the log grows by what is retained.
+#[test]
+fn log_is_purged_despite_frequent_checkpoints() {
+    run(22, async {
+        let options =
+            |it: &mut NodeOptions| (it.data_groups, it.limits.keep_log_bytes) = (1, 80_000);
+        let nodes = Nodes::start(22, 2, |_| {}, options).await;
+        nodes.lead(GROUP, 1).await;
+        let (kv, group) = (nodes.node(1).kv(), group(nodes.node(1)));
+        let bucket = make_bucket(&kv, "b").await;
+        let mut useful = 0;
+        for _ in 0..100 {
+            put(&kv, &bucket, "k", vec![1; 900].into()).await;
+            useful += usize::from(checkpoint::shortens_log(&group));
+            checkpoint::make(&group).await.unwrap();
+        }
+        assert!(nodes.node(1).log.log_state(GROUP).purged.is_some());
+        assert!((10..40).contains(&useful), "{useful}");
     });
 }

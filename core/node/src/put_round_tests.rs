@@ -9,20 +9,25 @@ use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_base::types::Bucket;
 use minikv_proto::peer::{self, ask, message::Content};
-use minikv_sim::{Delivery, run};
+use minikv_sim::{Delivery, Poller, run};
 use prost::Message;
 
 use super::cluster_tests::Nodes;
+use super::drives_tests::with_drives;
 use super::tests::{get, make_bucket, put};
 
-/// Node 1 leads all groups.
 async fn start(seed: u64) -> (Nodes, Bucket) {
     let nodes = Nodes::start(seed, 3, |_| {}, |_| {}).await;
+    let bucket = lead_all(&nodes).await;
+    (nodes, bucket)
+}
+
+/// Makes node 1 the leader of all groups, and creates a bucket.
+async fn lead_all(nodes: &Nodes) -> Bucket {
     for group in 0..3 {
         nodes.lead(GroupId(group), 1).await;
     }
-    let bucket = make_bucket(&nodes.node(1).kv(), "b").await;
-    (nodes, bucket)
+    make_bucket(&nodes.node(1).kv(), "b").await
 }
 
 /// Each client writes its key `count` times. Returns the number of entries that this took.
@@ -58,12 +63,38 @@ fn clients_that_wait_for_their_responses_form_one_round() {
 #[test]
 fn values_that_may_move_to_drives_keep_their_own_entries() {
     run(2, async {
-        let (nodes, bucket) = start(2).await;
+        let nodes = Nodes::start(
+            2,
+            3,
+            |disk| disk.plant_dir("/mnt/d1").unwrap(),
+            |options| with_drives(options, 1),
+        )
+        .await;
+        Poller::within_secs(20)
+            .until("the drives are registered", || {
+                nodes.node(1).router.drives.exist()
+            })
+            .await;
+        let bucket = lead_all(&nodes).await;
+        clock::sleep(Duration::from_secs(3)).await;
         // Opens the sessions.
         write(&nodes, &bucket, 16, 1, 10).await;
         assert_eq!(write(&nodes, &bucket, 16, 2, 1_025).await, 32);
         let value = get(&nodes.node(3).kv(), &bucket, "15").await;
         assert_eq!(value, Bytes::from(vec![17; 1_025]));
+    });
+}
+
+#[test]
+fn values_of_a_few_kib_share_entries_without_drives() {
+    run(4, async {
+        let (nodes, bucket) = start(4).await;
+        let entries = write(&nodes, &bucket, 16, 4, 4_096).await;
+        assert!((32..48).contains(&entries), "{entries}");
+        for client in 0..16 {
+            let value = get(&nodes.node(3).kv(), &bucket, &client.to_string()).await;
+            assert!(value == vec![client + 4; 4_096]);
+        }
     });
 }
 

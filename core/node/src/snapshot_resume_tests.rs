@@ -151,7 +151,8 @@ fn transfer_continues_under_the_new_leader() {
 fn transfer_restarts_if_the_new_leader_has_purged_the_entries_after_it() {
     run(2, async {
         let mut transfer = Transfer::begin(2).await;
-        transfer.write_and_checkpoint(1, 2..3).await;
+        // The log is purged in steps, and these writes make one.
+        transfer.write_and_checkpoint(2, 2..3).await;
         transfer.write_and_checkpoint(30, 2..3).await;
         transfer.nodes.lead(GROUP, 2).await;
         assert_eq!(transfer.finish().await, [1, 2]);

@@ -26,6 +26,7 @@ use tokio::sync::Notify;
 
 use super::Group;
 use super::laggards::Laggards;
+use super::leader_rounds::LeaderRounds;
 use super::list::ListingTurns;
 use super::registry::Registry;
 use crate::raft::RaftError;
@@ -59,6 +60,7 @@ pub struct Backpressure {
     budget: Arc<OverlayBudget>,
     pub laggards: Laggards,
     pub(crate) listings: ListingTurns,
+    pub(super) rounds: LeaderRounds,
     pauses: AtomicUsize,
     resumed: Notify,
 }
@@ -79,6 +81,7 @@ impl Backpressure {
             budget,
             laggards: Laggards::default(),
             listings: ListingTurns::default(),
+            rounds: LeaderRounds::default(),
             pauses: AtomicUsize::new(0),
             resumed: Notify::new(),
         }
@@ -201,6 +204,17 @@ impl Checkpoints {
 
 fn unavailable(error: RaftError) -> KvError {
     KvError::Unavailable(error.to_string())
+}
+
+/// Whether `make` helps to shorten the log. It rarely does while the log is retained for other replicas.
+pub fn shortens_log(group: &Group) -> bool {
+    let purged = group.log.log_state(group.id).purged.map(|at| at.index);
+    group.raft().is_none_or(|raft| raft.status().others == 0)
+        || group.log.room().is_low()
+        || group
+            .replica
+            .is_purge_step(group.log.appended_bytes(group.id))
+        || keep_for_others(group) > purged
 }
 
 /// Checkpoints a group and purges its log.

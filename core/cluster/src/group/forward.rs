@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use minikv_base::env::clock;
-use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::ids::NodeId;
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::{KvError, Refusal};
 use minikv_proto::peer::{self, ask, proposed, reply};
@@ -33,6 +33,7 @@ use minikv_storage::log::{Permit, WriteKind};
 
 use super::Group;
 use super::command::{self, Proposal};
+use super::leader_rounds::COMMIT_TIMEOUT;
 use super::propose::{LEADER_TIMEOUT, Sent};
 use super::session::Sequence;
 use crate::raft::RaftError;
@@ -40,9 +41,6 @@ use crate::raft::handle::RaftHandle;
 use crate::raft::types::Command;
 use crate::replica::peers::{PeerFailure, Peers};
 
-/// How long a leader may take to commit and apply a command, allowing for the slowest disk of a
-/// majority.
-const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay between two attempts, unless a new leader is elected.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -103,8 +101,7 @@ impl Group {
                                 };
                                 match time {
                                     Ok(now_ms) => {
-                                        propose(self.id, raft, proposal.stamp(now_ms, command))
-                                            .await
+                                        propose(self, raft, proposal.stamp(now_ms, command)).await
                                     }
                                     Err(error) => Attempt::NotProposed(error.to_string()),
                                 }
@@ -156,7 +153,7 @@ impl Group {
             // The transport fills this in.
             to_boot: 0,
         });
-        let answer = peers.ask(leader, self.id, propose, LEADER_ANSWER_TIMEOUT);
+        let answer = peers.ask(leader, self.id, propose, COMMIT_TIMEOUT);
         let asked = self.while_it_leads(peers, leader, answer).await;
         if let Some(others) = self.others() {
             match &asked {
@@ -257,7 +254,7 @@ impl Group {
         match command::of_peer(&asked.entry, now_ms) {
             // This node may learn of a new version later than the sender does.
             Ok((_, needs)) if !may_write(needs) => Attempt::NotProposed(too_new(needs)),
-            Ok((command, _)) => propose(self.id, &raft, command).await,
+            Ok((command, _)) => propose(self, &raft, command).await,
             Err(error) => Attempt::NotProposed(format!("node {}: {error}", self.replica.node.0)),
         }
     }
@@ -275,10 +272,10 @@ fn is_refused(proposed: &peer::Proposed) -> bool {
 }
 
 /// Proposes a command on this node, which is the leader.
-async fn propose(group: GroupId, raft: &RaftHandle, command: Command) -> Attempt {
-    let committing = steps::begin(WaitStep::Commit, Some(group));
-    match clock::timeout(LEADER_ANSWER_TIMEOUT, raft.write(command)).await {
-        Ok(Ok(answer)) => {
+async fn propose(group: &Group, raft: &RaftHandle, command: Command) -> Attempt {
+    let committing = steps::begin(WaitStep::Commit, Some(group.id));
+    match group.pressure.rounds.write(group.id, raft, command).await {
+        Some(Ok(answer)) => {
             committing.then(WaitStep::Apply, answer.applied_from);
             match answer.answer {
                 Some(answer) => Attempt::Answered(answer),
@@ -286,9 +283,9 @@ async fn propose(group: GroupId, raft: &RaftHandle, command: Command) -> Attempt
             }
         }
         // This also covers a command that was in progress when this node stepped down.
-        Ok(Err(RaftError::NotLeader)) => Attempt::Unknown("the node lost leadership".to_owned()),
-        Ok(Err(error)) => Attempt::Unknown(error.to_string()),
-        Err(_) => Attempt::Unknown("timed out waiting for a majority".to_owned()),
+        Some(Err(RaftError::NotLeader)) => Attempt::Unknown("the node lost leadership".to_owned()),
+        Some(Err(error)) => Attempt::Unknown(error.to_string()),
+        None => Attempt::Unknown("timed out waiting for a majority".to_owned()),
     }
 }
 

@@ -45,6 +45,7 @@ pub mod keepalive;
 pub(crate) mod laggards;
 pub(crate) mod leader_checkpoint;
 pub mod leader_memory;
+mod leader_rounds;
 mod leader_search;
 mod list;
 pub mod log_end;

@@ -55,8 +55,8 @@ impl Kv {
             origin: self.origin(),
             ..route.target(bucket, &key)
         };
-        let queues = &self.router().put_queues;
-        let (_active, queued) = queues.join(&route.group, target, (&new, &value));
+        let (queues, has_drives) = (&self.router().put_queues, self.router().drives.exist());
+        let (_active, queued) = queues.join(&route.group, target, (&new, &value), has_drives);
         let _round = match queued {
             QueuedPut::Alone => None,
             QueuedPut::InRound(guard) => {

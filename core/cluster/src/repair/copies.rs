@@ -166,6 +166,7 @@ async fn look_at_run(group: &Group, run: &ChunkRun) -> Result<(), KvError> {
             what: ReferencedData::Run(run.clone()),
             watch,
             owed_to: None,
+            expected_until: None,
         }),
         // Only a search can tell whether a row still references the run. The search also finds all
         // other missing data.
@@ -289,10 +290,20 @@ pub(super) async fn fetch_all(group: &Group, missing: Vec<Missing>) -> Vec<Missi
     left.filter_map(std::future::ready).collect().await
 }
 
+/// False also after an error, which the fetch then reports.
+fn has_all_locations(group: &Group, run: &ChunkRun) -> bool {
+    items_of(run).all(|item| matches!(group.replica.store.places.get(&item), Ok(Some(_))))
+}
+
 /// Returns the item if it is still missing, or `None` if it is now present or no longer referenced.
 async fn fetch_missing(group: &Group, missing: Missing) -> Option<Missing> {
     let fetched = match &missing.what {
         ReferencedData::Run(run) => {
+            if let Some(deadline) = missing.expected_until
+                && !has_all_locations(group, run)
+            {
+                clock::sleep_until(deadline).await;
+            }
             let all = 0..run.count;
             fetch_chunks(group, run, all, false, &missing.watch).await
         }
@@ -428,8 +439,10 @@ impl ListedCopies {
         }
         let after = self.after;
         let page = task::blocking(move || next_listed(&*view, this, after)).await;
-        let (mine, next) = page.map_err(unreadable)?;
+        let (mut mine, next) = page.map_err(unreadable)?;
         self.after = next;
+        let expected = group.replica.repair_queue.expected_stages();
+        mine.retain(|(stage, ..)| !expected.contains(stage));
         let copies = mine
             .into_iter()
             .map(|one| repair_listed(group, &member, one));

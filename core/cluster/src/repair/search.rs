@@ -258,11 +258,11 @@ async fn still_named(
             ReferencedData::Run(run) => watches.watch(run.stage),
             ReferencedData::Payload(payload) => watches.watch_payload(*payload),
         };
-        let owed_to = None;
         let missing = Missing {
             what,
             watch,
-            owed_to,
+            owed_to: None,
+            expected_until: None,
         };
         (row, missing)
     });

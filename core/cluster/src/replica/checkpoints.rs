@@ -18,8 +18,9 @@ use minikv_storage::engine::{BeforeDurable, CheckpointInfo, EngineError};
 
 use super::{AppliedMark, Replica};
 
-/// How many past checkpoints are tracked: far more than the log that is retained for other replicas
-/// can span.
+/// The log that is retained for other replicas is purged in about this many steps.
+const PURGE_STEPS: u64 = 16;
+/// How many past checkpoints are tracked. They are a step apart, so they span more than that log.
 const MAX_REMEMBERED: usize = 64;
 /// How long one call waits for a checkpoint to end before the caller checks again.
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);
@@ -164,8 +165,21 @@ impl Replica {
         self.checkpoint.lock().last_error.clone()
     }
 
+    /// Whether the log has grown by a step since the last tracked checkpoint.
+    pub(crate) fn is_purge_step(&self, appended: u64) -> bool {
+        let step = self.limits().keep_bytes / PURGE_STEPS;
+        self.checkpoint
+            .lock()
+            .past
+            .back()
+            .is_none_or(|(_, at)| appended.abs_diff(*at) >= step)
+    }
+
     /// Notes that the newest checkpoint began when `appended` bytes had been appended to the group's log.
     pub(crate) fn remember_checkpoint(&self, appended: u64) {
+        if !self.is_purge_step(appended) {
+            return;
+        }
         let index = self.checkpoint_index();
         let past = &mut self.checkpoint.lock().past;
         past.push_back((index, appended));

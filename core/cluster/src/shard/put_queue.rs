@@ -32,6 +32,8 @@ use crate::group::Group;
 
 /// For larger values, the cost of a round is small beside that of their bytes.
 pub(crate) const MAX_QUEUED_BYTES: usize = 16 << 10;
+/// Two such values fill an entry.
+const MAX_SHARED_WITHOUT_DRIVES: usize = 4 << 10;
 /// Bounds the wait behind a slow or distant group.
 const MAX_COMMIT_WAIT: Duration = Duration::from_millis(30);
 const MAX_LINGER: Duration = Duration::from_millis(10);
@@ -99,13 +101,13 @@ impl Round {
         group: &Arc<Group>,
         target: wire::Target,
         put: (&NewVersion, &[u8]),
+        is_shared: bool,
     ) -> QueuedPut {
         self.puts += 1;
         if self.puts == self.expected {
             self.complete.notify_one();
         }
-        // Values that share an entry cannot move to drives.
-        if put.1.len() > MAX_SHARED_VALUE_BYTES {
+        if !is_shared {
             let (sender, guard) = oneshot::channel();
             self.unshared.push(sender);
             return QueuedPut::InRound(guard);
@@ -159,7 +161,15 @@ impl PutQueues {
         group: &Arc<Group>,
         target: wire::Target,
         put: (&NewVersion, &[u8]),
+        has_drives: bool,
     ) -> (ActivePut<'_>, QueuedPut) {
+        // Values that share an entry cannot move to drives.
+        let max_shared = if has_drives {
+            MAX_SHARED_VALUE_BYTES
+        } else {
+            MAX_SHARED_WITHOUT_DRIVES
+        };
+        let is_shared = put.1.len() <= max_shared;
         let bucket = target.bucket;
         let (first_round, queued) = self.update(bucket, |queue| {
             queue.active += 1;
@@ -169,7 +179,7 @@ impl PutQueues {
             let queued = queue
                 .next
                 .as_mut()
-                .map(|round| round.join(group, target, put));
+                .map(|round| round.join(group, target, put, is_shared));
             (first_round, queued.unwrap_or(QueuedPut::Alone))
         });
         if let Some(complete) = first_round {

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::group::Group;
 
-/// Larger values would share an entry with too few others to gain anything.
+/// Larger values may move to drives, which values in a shared entry cannot.
 pub const MAX_SHARED_VALUE_BYTES: usize = 1 << 10;
 /// An entry's space is freed only when its last value is deleted. This bounds the waste.
 const PAYLOAD_BYTES_PER_WRITE: usize = 128;

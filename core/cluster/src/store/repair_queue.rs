@@ -14,8 +14,10 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{PayloadId, StageId, VShard};
 use minikv_base::types::content::ChunkRun;
 use minikv_state::apply::Dropped;
@@ -30,6 +32,9 @@ use super::stage_watch::{StageWatch, StageWatches};
 
 /// Maximum length of each list: missing data, doubtful runs and damaged items.
 const MAX_QUEUED: usize = 4096;
+/// A claim needs only a majority, so this node's copy may still be in transit for about this long.
+/// Fetching it meanwhile would send it twice, just when the cluster is overloaded.
+const IN_TRANSIT_FOR: Duration = Duration::from_millis(500);
 
 /// Data that a row references.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -72,6 +77,8 @@ pub(crate) struct Missing {
     pub watch: StageWatch,
     /// The search that found the data missing and is waiting for it.
     pub owed_to: Option<Arc<Search>>,
+    /// Until when the data may arrive without a fetch.
+    pub expected_until: Option<Instant>,
 }
 
 impl Missing {
@@ -118,6 +125,7 @@ impl RepairQueue {
                 watch: watches.watch(run.stage),
                 what: ReferencedData::Run(run),
                 owed_to: None,
+                expected_until: Some(clock::now() + IN_TRANSIT_FOR),
             });
         }
         self.added.notify_one();
@@ -209,6 +217,16 @@ impl RepairQueue {
         let is_it =
             |one: &Missing| matches!(&one.what, ReferencedData::Run(run) if run.stage == stage);
         self.inner.lock().missing.iter().any(is_it)
+    }
+
+    /// The queued stages whose frames may still arrive without a fetch.
+    pub(crate) fn expected_stages(&self) -> BTreeSet<StageId> {
+        let now = Some(clock::now());
+        let stage = |one: &Missing| match &one.what {
+            ReferencedData::Run(run) if now < one.expected_until => Some(run.stage),
+            _ => None,
+        };
+        self.inner.lock().missing.iter().filter_map(stage).collect()
     }
 
     /// Like `knows_missing_stage`, for a payload.

@@ -136,7 +136,7 @@ impl Node {
         if survey.unpurged.is_empty() || plan::victims(&survey.in_use(), spare, goal).is_empty() {
             return Ok(survey.movable);
         }
-        self.purge_log().await;
+        self.purge_log(goal).await;
         let survey = self.survey();
         self.delete_dead(&survey.dead).await?;
         Ok(survey.movable)
@@ -252,8 +252,11 @@ impl Node {
     }
 
     /// Makes checkpoints, so that no meta segment is kept only for entries that no checkpoint covers yet.
-    async fn purge_log(&self) {
+    async fn purge_log(&self, goal: Goal) {
         for group in self.router.groups.all() {
+            if goal == Goal::Balanced && !checkpoint::shortens_log(&group) {
+                continue;
+            }
             // A stopped group must not prevent the other groups' segments from being freed.
             if let Err(error) = checkpoint::make(&group).await {
                 tracing::debug!(group = %group.id, %error, "failed to checkpoint before compaction");
