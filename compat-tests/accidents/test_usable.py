@@ -55,7 +55,8 @@ def check_promise(node: Node, size: int = 2 * MIB, deletes: bool = False) -> Non
     mirrored={"sizes": [150] * 6, "data_mib": 0},
     mirrored_unequal={"sizes": [150, 150, 300, 450], "data_mib": 0},
     unequal={"sizes": [60, 60, 120, 120, 200, 300], "data_mib": 100},
-    spare={"sizes": [60, 60, 60, 100, 100, 100, 200], "data_mib": 100, "size": 5 * MIB},
+    # The estimate can be five objects too low.
+    spare={"sizes": [180, 180, 180, 300, 300, 300, 600], "data_mib": 100, "size": 5 * MIB},
     packed_deletes={"sizes": [100] * 6, "data_mib": 100, "deletes": True, "size": 5 * MIB},
 )
 def one_node(lab: Lab, sizes: Sequence[int] = (), data_mib: int = 300, size: int = 2 * MIB, deletes: bool = False) -> None:

@@ -129,6 +129,12 @@ def is_whole(node: Node) -> bool:
     return node.is_settled() and not any(group["missing_copies"] for group in node.report("cluster")["groups"])
 
 
+def spread_leaders(node: Node) -> bool:
+    # A node that keeps restarting would otherwise wait for many minutes.
+    node.insist("rebalance")
+    return len({group["leader"] for group in node.report("cluster")["groups"]} - {None}) == 3
+
+
 def upgrade(lab: Lab, binary: str) -> None:
     first, second, third = nodes = lab.cluster(3)
     clients = Clients(nodes)
@@ -138,7 +144,7 @@ def upgrade(lab: Lab, binary: str) -> None:
             node.binary = build
             node.start()
         until("every replica is complete", partial(is_whole, node), interval=1)
-        until("every node leads a group", lambda: len({group["leader"] for group in first.report("cluster")["groups"]} - {None}) == 3, interval=1)
+        until("every node leads a group", partial(spread_leaders, first), interval=1)
         time.sleep(IDLE_SECONDS)
         print(f"{node} runs {build}", flush=True)
     with clients.running():

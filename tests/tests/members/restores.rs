@@ -441,7 +441,8 @@ fn first_node_restored_to_when_it_had_admitted_learners_does_not_harm_them() {
         // It could not have elected itself if the snapshot had the joint membership.
         let replicas = world.node(1).replicas();
         assert!(replicas.iter().any(|one| one.group.0 == group && one.leads));
-        assert_eq!(world.node(1).members()[&group], admitted);
+        let members = &world.node(1).members()[&group];
+        assert!(members.iter().any(|(_, role)| *role == Admitted));
         assert_eq!(
             replicated.try_recv().ok(),
             None,

@@ -32,9 +32,9 @@ use super::stage_watch::{StageWatch, StageWatches};
 
 /// Maximum length of each list: missing data, doubtful runs and damaged items.
 const MAX_QUEUED: usize = 4096;
-/// A claim needs only a majority, so this node's copy may still be in transit for about this long.
+/// A claim needs only a majority, so this node may still be writing its copy for about this long.
 /// Fetching it meanwhile would send it twice, just when the cluster is overloaded.
-const IN_TRANSIT_FOR: Duration = Duration::from_millis(500);
+const LATE_WRITE_TIME: Duration = Duration::from_millis(500);
 
 /// Data that a row references.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -125,7 +125,7 @@ impl RepairQueue {
                 watch: watches.watch(run.stage),
                 what: ReferencedData::Run(run),
                 owed_to: None,
-                expected_until: Some(clock::now() + IN_TRANSIT_FOR),
+                expected_until: Some(clock::now() + LATE_WRITE_TIME),
             });
         }
         self.added.notify_one();
