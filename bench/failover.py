@@ -35,7 +35,7 @@ def longest_write(node: Server, stop: threading.Event) -> float:
 def busiest_leader(binary: str, nodes: list[Server]) -> Server:
     line = [binary, "cluster", "status", "--json", f"--http-endpoint=http://127.0.0.1:{nodes[0].http_port}"]
     status = json.loads(subprocess.run(line, env=launcher.ENVIRONMENT, stdout=subprocess.PIPE, check=False).stdout)
-    leaders = [group["leader"] for group in status["groups"]]
+    leaders = [group.get("leader") for group in status["groups"]]
     address = max(status["nodes"], key=lambda node: leaders.count(node["id"]))["address"]
     return next(node for node in nodes if address.endswith(f":{node.http_port + 1}"))
 

@@ -131,8 +131,8 @@ def is_whole(node: Node) -> bool:
 
 def spread_leaders(node: Node) -> bool:
     # A node that keeps restarting would otherwise wait for many minutes.
-    node.insist("rebalance")
-    return len({group["leader"] for group in node.report("cluster")["groups"]} - {None}) == 3
+    node.insist("rebalance", "--yes")
+    return len({group.get("leader") for group in node.report("cluster")["groups"]} - {None}) == 3
 
 
 def upgrade(lab: Lab, binary: str) -> None:
