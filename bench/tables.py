@@ -66,7 +66,7 @@ SECTIONS: dict[str, Callable[[], None]] = {
     "large-objects": partial(run, "drives", *peer_options("minio"), "--gib=4", "writes"),
     "small-objects": partial(run, "drives", *peer_options("minio"), "--gib=1", "cpu"),
     "cluster": partial(run, "cluster", *peer_options("minio", "garage"), "--settle=15", "3"),
-    "keys": partial(run, "keys", f"minikv={MINIKV}", *(option.removeprefix("--") for option in peer_options("etcd")), "--settle=15"),
+    "keys": partial(run, "keys", f"minikv={MINIKV}", *(option.removeprefix("--") for option in peer_options("etcd"))),
     "listings": partial(run, "listings", MINIKV, *peer_options("minio"), "--keys=10000000"),
     "compression": partial(run, "compression", "2"),
     "backups": partial(run, "backup", "1"),

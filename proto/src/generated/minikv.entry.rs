@@ -987,6 +987,7 @@ pub struct DeleteTenant {
 /// - 256: `value` is a `minikv.append.Command` (cluster version 13).
 /// - 257: `value` is a `minikv.packs.Command` (cluster version 14).
 /// - 258: no value. Adds the next keys to the key index (cluster version 15).
+/// - 259: `value` is one byte, a shard. Opens a spare stage (cluster version 17).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutOpaque {
     #[prost(uint32, tag = "1")]
