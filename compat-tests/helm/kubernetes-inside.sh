@@ -72,7 +72,9 @@ version=$(sed -n 's/^appVersion: *"\?\([^"]*\)"\?$/\1/p' "$chart/Chart.yaml")
 docker tag minikv "minikv:$version"
 # For the tunnel of backups.
 install -D "$(command -v kubectl)" kubectl/usr/bin/kubectl
-for library in $(ldd kubectl/usr/bin/kubectl 2>/dev/null | grep -oE '/[^ ]+' || true); do install -D "$library" "kubectl$library"; done
+# ldd omits the loader of a position-independent program that has no libraries.
+loader=$(readelf -lW kubectl/usr/bin/kubectl | sed -n 's/.*interpreter: \(.*\)]/\1/p')
+for library in $loader $(ldd kubectl/usr/bin/kubectl 2>/dev/null | grep -oE '/[^ ]+' || true); do install -D "$library" "kubectl$library"; done
 tar -C kubectl -c . | docker import --change 'ENV PATH=/usr/bin' - kubectl:1 >/dev/null
 docker save kubectl:1 minikv-pause:1 "minikv:$version" >images.tar
 soon ctr --address containerd.sock --namespace k8s.io images import images.tar >soon-output.log
@@ -176,6 +178,8 @@ for tls in false true; do
   kubectl create job "backup-$tls" --from cronjob/store-minikv-backup >/dev/null
   kubectl wait --for condition=Complete "job/backup-$tls" --timeout 3m >/dev/null ||
     { kubectl logs --all-containers "job/backup-$tls" >&2; false; }
+  kubectl exec store-minikv-1 -- /usr/bin/minikv status >status
+  grep -q 'to /backup' status
   say "the CronJob takes a backup with tls.auto=$tls: $(kubectl logs -c backup "job/backup-$tls" | tail -1)"
 done
 echo "$passed passed, 0 failed"

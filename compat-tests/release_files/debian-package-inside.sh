@@ -3,7 +3,7 @@
 set -euo pipefail
 say() { echo "ok: $1"; passed=$((passed + 1)); }
 passed=0
-trap 'code=$?; [ $code = 0 ] || { echo "FAILED at line $LINENO"; systemctl status minikv --no-pager -l || true; journalctl -u minikv --no-pager | tail -30; }' EXIT
+trap 'code=$?; [ $code = 0 ] || { echo "FAILED at line $LINENO"; systemctl status minikv --no-pager -l || true; journalctl -u minikv -u minikv-backup --no-pager | tail -30; }' EXIT
 user() { minikv "$@" --data-dir /var/lib/minikv; }
 export DEBIAN_FRONTEND=noninteractive
 
@@ -48,12 +48,17 @@ say "a copy of the directory is restored, and a key is rotated while the server 
 
 [ "$(systemctl is-enabled minikv-backup.timer)" = disabled ]
 echo BACKUP_DESTINATION=/srv/scheduled >/etc/minikv/backup.env
+# Pretend that the machine was off at the last scheduled time, so that the timer fires at once.
+mkdir -p /var/lib/systemd/timers /etc/systemd/system/minikv-backup.timer.d
+touch -d '7 hours ago' /var/lib/systemd/timers/stamp-minikv-backup.timer
+printf '[Timer]\nRandomizedDelaySec=0\nAccuracySec=1s\n' >/etc/systemd/system/minikv-backup.timer.d/at-once.conf
 systemctl enable --now minikv-backup.timer
-systemctl start minikv-backup
+for _ in $(seq 300); do [ "$(systemctl show minikv-backup -p ExecMainExitTimestampMonotonic --value)" = 0 ] || break; sleep 0.2; done
+[ "$(systemctl show minikv-backup -p Result --value)" = success ]
 grep -q 'to /srv/scheduled, verified' <(user doctor)
 rm -r /srv/scheduled
 if systemctl start minikv-backup || [ -e /srv/scheduled ]; then exit 1; fi
-say "the timer's service takes a backup, and fails if the destination has vanished"
+say "the timer catches up on a missed backup, and its service fails if the destination has vanished"
 
 minikv backup vault --data-dir /var/lib/minikv
 systemctl stop minikv
