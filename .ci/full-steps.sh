@@ -99,6 +99,9 @@ step_upgrade_with_drives() {
 step rolling-upgrade full 30 build-c91887e
 step_rolling_upgrade() { with_clients python -m accidents.upgrade "$CARGO_TARGET_DIR/c91887e/release/minikv" "$minikv"; }
 
+step snapshots-in-backups full 5 build-c91887e
+step_snapshots_in_backups() { with_clients python compat-tests/storage/snapshots_in_backups.py "$minikv" "$CARGO_TARGET_DIR/c91887e/release/minikv"; }
+
 # Every pair of drives, and an upgrade from version 0.2 to drives.
 step drive-pairs full 30 build-447e5fb
 step_drive_pairs() {
@@ -106,17 +109,17 @@ step_drive_pairs() {
 }
 
 step accidents-nodes full 30 simulator
-step_accidents_nodes() { accident_tests --full clocks: restores:; }
+step_accidents_nodes() { accident_tests --full clocks: node_restores:; }
 step accidents-links full 30 simulator
-step_accidents_links() { accident_tests --full links: strays:; }
+step_accidents_links() { accident_tests --full cut_links: foreign_files:; }
 step accidents-disks full 30 simulator
 step_accidents_disks() { accident_tests --full space: drives: mirror:; }
 
 step accidents-direct full 30 simulator
-step_accidents_direct() { accident_tests --full direct: snapshots:; }
+step_accidents_direct() { accident_tests --full direct_writes: data_dir_snapshots:; }
 
 step accidents-healing full 30 simulator
-step_accidents_healing() { accident_tests --full healing: garbage:; }
+step_accidents_healing() { accident_tests --full healing: reclaiming_garbage:; }
 
 step unequal-drives full 30 simulator
 step_unequal_drives() { MINIKV_UNEQUAL_SEEDS=0..300 simulation_tests --ignored drives::unequal; }
@@ -128,36 +131,39 @@ step alerts full 5
 step_alerts() { compat-tests/observability/alerts.sh; }
 
 step accidents-summary full 20 simulator
-step_accidents_summary() { accident_tests --full --jobs 2 usable: summary:; }
+step_accidents_summary() { accident_tests --full --jobs 2 usable_capacity: summary:; }
 
 step accidents-rates full 15 simulator
-step_accidents_rates() { accident_tests --full rates:; }
+step_accidents_rates() { accident_tests --full tenant_rates:; }
 
 step accidents-limits full 30 simulator
 step_accidents_limits() {
-  accident_tests --full --jobs 2 limits:
+  accident_tests --full --jobs 2 memory_and_file_limits:
   bench/run.sh overload "$release/minikv" --only node --memory 128
   bench/run.sh overload "$release/minikv" --only node --memory 256 --drives 6
   bench/run.sh overload "$release/minikv" --only gateway --memory 256 --drives 2
 }
 
 step accidents-growth full 30 simulator
-step_accidents_growth() { accident_tests --full --jobs 3 growth:; }
+step_accidents_growth() { accident_tests --full --jobs 3 cluster_growth:; }
 
 step accidents-scans full 30 simulator
-step_accidents_scans() { accident_tests --full --jobs 1 scans:; }
+step_accidents_scans() { accident_tests --full --jobs 1 cost_of_scans:; }
 
 step accidents-pages full 30 simulator
-step_accidents_pages() { accident_tests --full --jobs 1 pages: idle:; }
+step_accidents_pages() { accident_tests --full --jobs 1 bounded_pages: disk_sleep:; }
 
 step accidents-queues full 30 simulator
-step_accidents_queues() { accident_tests --full --jobs 1 queues: backups:; }
+step_accidents_queues() { accident_tests --full --jobs 1 delivery_queues: backups:; }
 
 step accidents-schedules full 10 simulator
 step_accidents_schedules() { accident_tests --full backups_scheduled:; }
 
+step accidents-standby full 15 simulator
+step_accidents_standby() { accident_tests --full --jobs 3 standby:; }
+
 step accidents-tables full 30 simulator
-step_accidents_tables() { accident_tests --full --jobs 1 tables:; }
+step_accidents_tables() { accident_tests --full --jobs 1 cost_of_large_tables:; }
 
 step operation-costs full 30 simulator
 step_operation_costs() { with_clients bench/run.sh operations "$release/minikv"; }
@@ -190,6 +196,9 @@ step_signatures() {
 
 step console-everyday full 30 release
 step_console_everyday() { compat-tests/console/run.sh "$minikv" everyday screens; }
+
+step console-snapshots full 5 release
+step_console_snapshots() { compat-tests/console/run.sh "$minikv" snapshots; }
 
 step console-phone full 30 release
 step_console_phone() { PROFILES=phone compat-tests/console/run.sh "$minikv"; }

@@ -17,7 +17,33 @@ from .lab import Lab, Unsupported, isolate
 from .objects import in_parallel
 
 # Those with the longest tests come first.
-TOPICS = ["growth", "scans", "pages", "idle", "queues", "backups", "backups_scheduled", "restores", "clocks", "healing", "garbage", "space", "drives", "mirror", "direct", "snapshots", "links", "strays", "tables", "limits", "overload", "rates", "usable", "summary"]
+TOPICS = [
+    "cluster_growth",
+    "cost_of_scans",
+    "bounded_pages",
+    "disk_sleep",
+    "delivery_queues",
+    "backups",
+    "backups_scheduled",
+    "node_restores",
+    "standby",
+    "clocks",
+    "healing",
+    "reclaiming_garbage",
+    "space",
+    "drives",
+    "mirror",
+    "direct_writes",
+    "data_dir_snapshots",
+    "cut_links",
+    "foreign_files",
+    "cost_of_large_tables",
+    "memory_and_file_limits",
+    "overload",
+    "tenant_rates",
+    "usable_capacity",
+    "summary",
+]
 EXIT_SKIPPED = 77
 
 
