@@ -167,3 +167,25 @@ fn every_test_named_on_the_threats_page_exists() {
         );
     }
 }
+
+#[test]
+fn every_test_named_in_the_s3_reference_exists() {
+    let root = root();
+    let code: String = files(&root.join("gateway"), "rs")
+        .iter()
+        .map(|file| fs::read_to_string(file).unwrap())
+        .collect();
+    let page = fs::read_to_string(root.join("docs/s3.md")).unwrap();
+    let (_, tables) = page.split_once("## Invalid requests").unwrap();
+    let mut names: Vec<&str> = tables
+        .lines()
+        .filter_map(|row| row.split('|').nth(3))
+        .flat_map(|cell| cell.split('`'))
+        .filter_map(|path| Some(path.rsplit_once("::")?.1))
+        .collect();
+    assert!(names.len() > 50, "the third column no longer has the tests");
+    names.retain(|name| {
+        !code.contains(&format!("fn {name}(")) && !code.contains(&format!("mod {name};"))
+    });
+    assert_eq!(names, [""; 0]);
+}
