@@ -104,7 +104,7 @@ start_server_and_proxy() {
   mkdir "$home"
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=proxy -addext subjectAltName=IP:127.0.0.1,DNS:localhost \
     -out "$home/s3.pem" -keyout "$home/s3.pem.key" 2>"$home/log"
-  python3 -m network.proxy "$PROXY" "$port" "${ENDPOINT#http://}" "$home" >>"$home/log" 2>&1 &
+  python3 -m network.start_proxy "$PROXY" "$port" "${ENDPOINT#http://}" "$home" >>"$home/log" 2>&1 &
   proxy=$!
   trust "$home/s3.pem"
   export SCHEME=https ENDPOINT="https://127.0.0.1:$port" AWS_ENDPOINT_URL="https://127.0.0.1:$port"

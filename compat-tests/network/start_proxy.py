@@ -1,4 +1,4 @@
-"""proxy.py NAME PORT BACKEND DIR: becomes a reverse proxy on loopback, configured as in docs/proxies.md.
+"""start_proxy.py NAME PORT BACKEND DIR: becomes a reverse proxy on loopback, configured as in docs/proxies.md.
 
 Only addresses, paths and the settings of the process differ from the manual. DIR contains s3.pem and s3.pem.key.
 """
