@@ -5,7 +5,7 @@ import time
 from harness import poll, until
 
 from .cases import case
-from .disk import KIB, MIB
+from .disk import KIB, MIB, Disk
 from .lab import Lab, form_store
 from .objects import Objects
 
@@ -81,3 +81,18 @@ def small_objects_use_all_drives(lab: Lab, mib: int = 128, fs: str = "ext4", sep
     for drive in node.drives[4:]:
         drive.cut()
     objects.check(node, retry_seconds=30)
+
+
+@case()
+def moving_small_objects_leaves_space_for_a_checkpoint(lab: Lab) -> None:
+    """Without a checkpoint, the log could never give up the objects that have moved."""
+    node, objects = lab.node_with_disks(6, 128), Objects()
+    form_store(node)
+    objects.write(node, 600, 48 * KIB)
+    mirrors = sorted(node.drives, key=Disk.free)[:3]
+    for drive in mirrors:
+        drive.fill(leave=2 * MIB)
+    lab.within(20, "small objects move", lambda: node.erasure()["packed_bytes"] > 0)
+    lab.within(40, "the store accepts writes", lambda: objects.put(node, 10).ok)
+    assert "could not write a checkpoint" not in node.log.read_text()
+    objects.check(node)

@@ -1,8 +1,8 @@
 //! Measures the data directory, and protects its space on file systems that it shares with drives.
 //!
 //! Always true: while the data directory accepts writes, fragments cannot take the space that it needs
-//! for that, except for what packing will return. The drive checks this as it
-//! allocates each file, so it holds however many leaders write to it.
+//! for that, except for what packing will return. They never take the space for a checkpoint. The
+//! drive checks this as it allocates each file, so it holds however many leaders write to it.
 //!
 //! Elsewhere: the wider margins that leaders keep (`plan::space`).
 
@@ -35,6 +35,15 @@ fn needed_for_writes(space: &LogSpace) -> u64 {
     } else {
         0
     }
+}
+
+/// The free space that fragments must leave. Packed data returns its space only after a checkpoint,
+/// and a checkpoint that borrowed from the ballast would lose that space to the next fragment.
+fn kept_from_fragments(space: &LogSpace, returning: u64, overlay_budget: u64) -> u64 {
+    let largest_checkpoint = 2 * overlay_budget;
+    needed_for_writes(space)
+        .saturating_sub(returning)
+        .max(largest_checkpoint)
 }
 
 /// The live bytes of this node's log.
@@ -176,7 +185,7 @@ impl DriveNode {
             reclaiming,
             drives,
             reserved: 2 * space.soft_mark,
-            min_free: needed_for_writes(space).saturating_sub(returning),
+            min_free: kept_from_fragments(space, returning, self.log.overlay_budget()),
             // Packing frees every copy, and a file system can hold several.
             loose_bytes: freed_per_copy * (copies / devices.len().max(1)).max(1) as u64,
             crowded,
@@ -226,6 +235,20 @@ impl DriveNode {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fragments_always_leave_space_for_a_checkpoint() {
+        let kept = |free, returning| {
+            let space = LogSpace {
+                free,
+                soft_mark: 100,
+                ballast_whole: true,
+                ..LogSpace::default()
+            };
+            kept_from_fragments(&space, returning, 10)
+        };
+        assert_eq!([kept(200, 0), kept(200, 500), kept(99, 0)], [150, 20, 20]);
+    }
 
     #[test]
     fn data_directory_is_crowded_only_by_small_objects() {

@@ -36,7 +36,7 @@ const RELEASE_PAGE: usize = 8 * MAX_RELEASED_PACKED;
 /// Without progress for this long, a full data directory is reported as full.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
 /// Data that was just packed is no longer loose, but takes up space for about this long.
-const COMPACTED_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const COMPACTED_WITHIN: Duration = Duration::from_secs(10);
 /// Frames are released without delay for this long after a data directory was filling.
 const URGENT_FOR: Duration = Duration::from_secs(60);
 /// The largest object or part in S3. It is packed whole, even if it exceeds the size of a pack.

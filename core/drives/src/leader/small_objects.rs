@@ -35,9 +35,10 @@ use minikv_state::read::{self, InlineRow};
 use minikv_storage::drive::PackTrailer;
 use minikv_storage::engine::{EngineError, unreadable};
 
+use super::release::COMPACTED_WITHIN;
 use super::{FRESH, Packer, RECENT};
 use crate::node::commit;
-use crate::plan::space::PackRequest;
+use crate::plan::space::{DriveSpace, PackRequest};
 
 /// Small packs mostly wait for fsyncs.
 const CONCURRENT_SHARDS: usize = 8;
@@ -66,6 +67,8 @@ struct Pass {
     /// A shard with fewer bytes to move is skipped.
     min_bytes: u64,
     has_moved: bool,
+    /// When the target scheme last had space.
+    had_space_at: Option<Instant>,
 }
 
 impl Pass {
@@ -84,6 +87,7 @@ impl Pass {
             shards,
             min_bytes,
             has_moved: false,
+            had_space_at: None,
         })
     }
 }
@@ -141,6 +145,10 @@ impl Packer {
         }
         let space = self.node.space(FRESH).await?;
         let is_urgent = self.node.is_any_filling(FRESH).await;
+        if self.waits_for_compaction(&space) {
+            clock::sleep(COMPACTED_WITHIN / 20).await;
+            return Ok(JobProgress::Busy);
+        }
         if !space.can_pack_small(1, is_urgent) {
             self.small_objects.lock().current = None;
             return Ok(JobProgress::Idle);
@@ -168,6 +176,26 @@ impl Packer {
             Some(error) if !has_moved => Err(error),
             _ => Ok(JobProgress::Busy),
         }
+    }
+
+    /// Whether this pass has just used up the space for the target scheme. Compaction is about to
+    /// return it, and a narrower scheme would fill the other drives early.
+    fn waits_for_compaction(&self, space: &DriveSpace) -> bool {
+        let per_shard = self.space.lock().contents.small / VShard::COUNT as u64;
+        let has_space = space.can_pack_small(per_shard.clamp(1, self.small_pack_bytes()), false);
+        self.small_objects
+            .lock()
+            .current
+            .as_mut()
+            .is_some_and(|pass| {
+                if has_space {
+                    pass.had_space_at = Some(clock::now());
+                }
+                !has_space
+                    && pass
+                        .had_space_at
+                        .is_some_and(|at| at.elapsed() < COMPACTED_WITHIN)
+            })
     }
 
     /// Returns whether it did.
