@@ -17,7 +17,7 @@ use minikv_cluster::repair::completeness;
 use minikv_cluster::replica::snapshot_receiver;
 use minikv_cluster::store::search::Completeness;
 use minikv_proto::peer;
-use minikv_sim::{Delivery, Poller, Scope, SimDisk, SimNet, run};
+use minikv_sim::{Delivery, Fault, OpKind, Poller, PowerCut, Scope, SimDisk, SimNet, run};
 use minikv_state::read;
 use minikv_storage::log::{LogEntry, LogId, LogItem};
 
@@ -311,6 +311,46 @@ fn start_searches_the_rows_unless_a_clean_shutdown_found_the_copy_complete() {
             assert_eq!(has_searched(&third), lacks, "clean: {is_clean}");
             assert_eq!(items(&third), items(&first), "clean: {is_clean}");
         }
+    });
+}
+
+/// Found by seed 751431.
+#[test]
+fn cleanup_survives_a_power_cut_after_a_failed_fsync_of_the_data_directory() {
+    let after_cut = run(8, async {
+        let (ahead, disk) = (disk(8), disk(9));
+        let ahead = Node::start(ahead.env(), options()).await.unwrap();
+        let node = Node::start(disk.env(), options()).await.unwrap();
+        for (kv, len, count) in [(node.kv(), 100, 1), (ahead.kv(), 0, 9)] {
+            let bucket = make_bucket(&kv, "b").await;
+            for _ in 0..count {
+                put(&kv, &bucket, "key", Bytes::from(vec![1; len])).await;
+            }
+        }
+        ahead.checkpoint_now().await.unwrap();
+        node.checkpoint_now().await.unwrap();
+        assert_eq!((items(&node).len(), items(&ahead).len()), (1, 0));
+        let member = group(&node);
+        member.raft().unwrap().stop().await;
+        member.set_raft(None);
+        let offered = group(&ahead).replica.outgoing_snapshot();
+        let manifest = offered.export().manifest();
+        let receive = || snapshot_receiver::receive(&member.replica, &*offered, &manifest);
+        // The data directory is synced second.
+        disk.fail_next(OpKind::SyncDir, Fault::Delay(Duration::ZERO));
+        disk.fail_next(OpKind::SyncDir, Fault::Eio);
+        assert!(receive().await.is_err());
+        snapshot_receiver::remove_received(&member.replica).unwrap();
+        member
+            .replica
+            .install(receive().await.unwrap())
+            .await
+            .unwrap();
+        disk.after_power_cut(&PowerCut::None)
+    });
+    run(9, async move {
+        let node = Node::start(after_cut.env(), options()).await.unwrap();
+        assert_eq!(items(&node), BTreeSet::new());
     });
 }
 

@@ -256,11 +256,29 @@ pub async fn clean_up(replica: &Replica) -> io::Result<()> {
     forget_unnamed(replica, upto).map_err(io::Error::other)?;
     let recorded = replica.store.checkpoint_places().await;
     recorded.map_err(io::Error::other)?;
-    remove_received(replica)
+    remove_directory(replica)
 }
 
 /// Removes a snapshot that was not installed.
 pub fn remove_received(replica: &Replica) -> io::Result<()> {
+    remove_directory(replica)?;
+    // If the fsync of the parent's name failed, only creating it again can make it durable.
+    let SnapshotDir { disk, dir } = &replica.snapshot_dir;
+    match dir.parent().map_or(Ok(()), |parent| disk.remove(parent)) {
+        // Other groups share it.
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::NotFound
+            ) =>
+        {
+            Ok(())
+        }
+        removed => removed,
+    }
+}
+
+fn remove_directory(replica: &Replica) -> io::Result<()> {
     let SnapshotDir { disk, dir } = &replica.snapshot_dir;
     for file in disk.list(dir)? {
         disk.remove(&file.path)?;
