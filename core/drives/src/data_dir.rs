@@ -1,7 +1,7 @@
 //! Measures the data directory, and protects its space on file systems that it shares with drives.
 //!
 //! Always true: while the data directory accepts writes, fragments cannot take the space that it needs
-//! for that, except for what packing will return. They never take the space for a checkpoint. The
+//! for that, except for what packing will return. Packing never takes the space for a checkpoint. The
 //! drive checks this as it allocates each file, so it holds however many leaders write to it.
 //!
 //! Elsewhere: the wider margins that leaders keep (`plan::space`).
@@ -40,10 +40,13 @@ fn needed_for_writes(space: &LogSpace) -> u64 {
 /// The free space that fragments must leave. Packed data returns its space only after a checkpoint,
 /// and a checkpoint that borrowed from the ballast would lose that space to the next fragment.
 fn kept_from_fragments(space: &LogSpace, returning: u64, overlay_budget: u64) -> u64 {
+    let for_writes = needed_for_writes(space).saturating_sub(returning);
+    // With less to return, packing stops earlier, and repacking may need all that is left.
+    if returning < space.soft_mark {
+        return for_writes;
+    }
     let largest_checkpoint = 2 * overlay_budget;
-    needed_for_writes(space)
-        .saturating_sub(returning)
-        .max(largest_checkpoint)
+    for_writes.max(largest_checkpoint)
 }
 
 /// The live bytes of this node's log.
@@ -237,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fragments_always_leave_space_for_a_checkpoint() {
+    fn packing_leaves_space_for_a_checkpoint() {
         let kept = |free, returning| {
             let space = LogSpace {
                 free,
@@ -247,7 +250,8 @@ mod tests {
             };
             kept_from_fragments(&space, returning, 10)
         };
-        assert_eq!([kept(200, 0), kept(200, 500), kept(99, 0)], [150, 20, 20]);
+        assert_eq!([kept(200, 0), kept(200, 500), kept(99, 100)], [150, 20, 20]);
+        assert_eq!(kept(9, 50), 0, "repacking can use the rest");
     }
 
     #[test]

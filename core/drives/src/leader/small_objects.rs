@@ -181,6 +181,9 @@ impl Packer {
     /// Whether this pass has just used up the space for the target scheme. Compaction is about to
     /// return it, and a narrower scheme would fill the other drives early.
     fn waits_for_compaction(&self, space: &DriveSpace) -> bool {
+        if space.data_dirs.values().all(|dir| dir.drives.is_empty()) {
+            return false;
+        }
         let per_shard = self.space.lock().contents.small / VShard::COUNT as u64;
         let has_space = space.can_pack_small(per_shard.clamp(1, self.small_pack_bytes()), false);
         self.small_objects
