@@ -43,6 +43,20 @@ pub mod snapshot {
     include!("generated/minikv.snapshot.rs");
 }
 
+/// Requests and files of standbys, which are not part of the public API.
+#[doc(hidden)]
+#[allow(clippy::all, reason = "generated")]
+pub mod standby {
+    include!("generated/minikv.standby.rs");
+}
+
+/// Bucket snapshots, which are not part of the public API.
+#[doc(hidden)]
+#[allow(clippy::all, reason = "generated")]
+pub mod bucket_snapshot {
+    include!("generated/minikv.bucket_snapshot.rs");
+}
+
 /// Appendable packs, which are not part of the public API.
 #[doc(hidden)]
 #[allow(clippy::all, reason = "generated")]

@@ -10,9 +10,10 @@ use std::path::Path;
 
 use prost::Message;
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 14] = [
     "minikv/append.proto",
     "minikv/backup.proto",
+    "minikv/bucket_snapshot.proto",
     "minikv/control.proto",
     "minikv/drive.proto",
     "minikv/listing.proto",
@@ -20,6 +21,7 @@ const FILES: [&str; 12] = [
     "minikv/rates.proto",
     "minikv/row.proto",
     "minikv/snapshot.proto",
+    "minikv/standby.proto",
     "minikv/entry.proto",
     "minikv/peer.proto",
     KV,

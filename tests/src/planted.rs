@@ -320,6 +320,14 @@ pub static ALL: &[PlantedBug] = &[
     bug("repaired-bytes-not-verified", "a member sends bytes for a repair without verifying them", Integration("members::copies::object_that_is_damaged_on_every_member_is_not_served")),
     bug("scrubber-believes-without-looking", "the scrubber counts items that it did not read", Integration("scrub::single_node_reports_damage_and_never_serves_it")),
     bug("segment-unlinked-too-early", "a log segment is deleted before a checkpoint of the location index", Unit("node", "unlink_tests::segment_is_deleted_only_after_no_durable_location_refers_to_it")),
+    bug("snapshot-ignores-intents", "a group takes the cuts of a bucket snapshot while a transaction is undecided", Unit("state", "tests::bucket_snapshots::group_takes_its_cuts_only_once_no_intent_remains")),
+    bug("snapshot-protects-nothing", "a version that a bucket snapshot shows can be removed", Unit("state", "tests::bucket_snapshots_model::snapshots_never_change_and_protect_only_what_they_show")),
+    bug("standby-frees-despite-damage", "a standby frees data while the primary cannot read an object", Integration("standby::damage::nothing_is_freed_while_the_primary_cannot_read_an_object"))
+        .edit("core/node/src/standby/round.rs", "if «self.marker.missing_items == 0» {", "true"),
+    bug("standby-frees-shared-data", "a standby frees an item that another row needs", Integration("standby::rounds::shared_payload_is_freed_with_its_last_value"))
+        .edit("core/node/src/standby/references.rs", "self.references.row_of(&item)?.is_none()", "true"),
+    bug("standby-journal-not-fsynced", "a standby changes rows before its journal is durable", Integration("standby::crashes::committed_journal_survives_a_power_cut_and_damage_to_one_copy"))
+        .edit("core/node/src/standby/journal.rs", "file.sync_data().await?", "()"),
     bug("truncation-not-recorded", "a truncation is not written to the log", Unit("storage", "log::tests::damaging::purge_or_truncation_clears_a_damaged_entry")),
 ];
 

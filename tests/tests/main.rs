@@ -3,6 +3,7 @@
 //! To run one module: `cargo test --workspace --test simulation MODULE::`.
 
 mod bit_flips;
+mod bucket_snapshots;
 mod chunks;
 mod crash_cycles;
 mod crash_enumeration;
@@ -23,4 +24,5 @@ mod recover;
 mod repository;
 mod scrub;
 mod simulate;
+mod standby;
 mod style;

@@ -13,6 +13,7 @@ use minikv_cluster::group::Group;
 use minikv_cluster::store::frames::ChunkLayout;
 use minikv_cluster::store::items_of;
 use minikv_proto::row;
+use minikv_state::bucket_snapshots::cuts;
 use minikv_state::read::{self, Reference};
 use minikv_storage::engine::{EngineError, digest, unreadable};
 use minikv_storage::log::LogItem;
@@ -283,6 +284,17 @@ impl Node {
             })
         });
         of_groups.collect()
+    }
+
+    /// The IDs of the bucket snapshots that have cuts in this node's replicas.
+    #[doc(hidden)]
+    pub fn snapshots_with_cuts(&self) -> Result<BTreeSet<u64>, KvError> {
+        let mut found = BTreeSet::new();
+        for group in self.router.groups.all() {
+            let lists = cuts::all_ids(&*group.replica.view()).map_err(unreadable)?;
+            found.extend(lists.into_iter().flat_map(|(_, ids)| ids));
+        }
+        Ok(found)
     }
 
     /// Pending work that should finish by itself: transactions, intents, bucket state that has not

@@ -36,6 +36,7 @@ use minikv_cluster::raft::handle::RaftHandle;
 use minikv_cluster::raft::types::{vote_in_unused_term, voters_of};
 use minikv_cluster::replica::AppliedMark;
 use minikv_proto::append::take_lease;
+use minikv_proto::bucket_snapshot::command::What as SnapshotStep;
 use minikv_state::apply_result::ApplyResult;
 use minikv_state::command::Command;
 use minikv_state::entry::{self, Body};
@@ -323,8 +324,19 @@ fn describe(bytes: &bytes::Bytes, directory: Option<&Group>) -> String {
     let Some(body) = frame.entry.body else {
         return "an entry written by a newer version".to_owned();
     };
-    if let Command::OpenSpareStage(_) = Command::decode(&body) {
-        return "preparation for a later upload".to_owned();
+    match Command::decode(&body) {
+        Command::OpenSpareStage(_) => return "preparation for a later upload".to_owned(),
+        Command::BucketSnapshot(Ok(command)) => {
+            let verb = match command.what {
+                Some(SnapshotStep::Begin(_) | SnapshotStep::Prepare(_)) => "creation of a snapshot",
+                Some(SnapshotStep::Delete(_) | SnapshotStep::DropCuts(_)) => {
+                    "deletion of a snapshot"
+                }
+                Some(SnapshotStep::SetSchedule(_)) | None => "change of the snapshot schedule",
+            };
+            return format!("{verb} of {}", bucket_name(directory, command.bucket));
+        }
+        _ => {}
     }
     let body = match Command::decode(&body)
         .lease()
@@ -352,13 +364,14 @@ fn describe(bytes: &bytes::Bytes, directory: Option<&Group>) -> String {
     let Some(target) = target else {
         return verb.to_owned();
     };
-    let bucket = directory
-        .and_then(|group| {
-            let found = read::bucket_by_id(&*group.replica.view(), BucketId(target.bucket));
-            found.ok().flatten()
-        })
-        .map_or_else(|| format!("bucket {}", target.bucket), |bucket| bucket.name);
+    let bucket = bucket_name(directory, target.bucket);
     format!("{verb} {bucket}/{}", String::from_utf8_lossy(&target.key))
+}
+
+fn bucket_name(directory: Option<&Group>, id: u64) -> String {
+    directory
+        .and_then(|group| read::bucket_by_id(&*group.replica.view(), BucketId(id)).ok()?)
+        .map_or_else(|| format!("bucket {id}"), |bucket| bucket.name)
 }
 
 /// Discards the lost entries, as described in the file header. Returns the new incarnation, which

@@ -132,6 +132,7 @@ fn apply_rules(applying: &mut ApplyContext, command: Command<'_>) -> Result<Done
         Command::Pack(what) => applying.pack_command(what?),
         Command::BuildKeyIndex => applying.build_key_index(),
         Command::OpenSpareStage(vshard) => applying.open_spare_stage(vshard?),
+        Command::BucketSnapshot(command) => applying.snapshot_command(*command?),
         Command::Released(body) => apply_released(applying, body),
     }
 }

@@ -291,8 +291,8 @@ impl<'a> ApplyContext<'a> {
         })
     }
 
-    /// The bucket state, if the command was planned with the same state and no transaction is
-    /// deleting the bucket.
+    /// The bucket state, if the command was planned with the same state and no transaction has
+    /// closed the bucket to writes.
     pub fn facts(&mut self, bucket: BucketId, epoch: u64) -> Result<row::Facts, Stop> {
         let row = self.bucket(bucket)?;
         let Some(facts) = row.and_then(|row| row.facts) else {

@@ -57,6 +57,11 @@ impl ApplyContext<'_> {
                 return Err(TryAgain::Blocked(txn).into());
             }
         }
+        if !enabled {
+            // Group 0 allowed this, so its snapshots are deleted. Their cuts would no longer protect
+            // anything, and must not look valid if `recover` brings the records back.
+            self.drop_cuts(bucket, |_| true)?;
+        }
         self.bucket_or_new(bucket)?.facts = Some(facts);
         Ok(Done::Nothing)
     }

@@ -22,6 +22,7 @@
 //!   version 15  the key index; pages that replicas compute; long entries of puts; rate limits of tenants
 //!   version 16  imported version IDs and times; broker targets; a key ring protected by a KMS
 //!   version 17  spare stages
+//!   version 18  bucket snapshots
 //! ```
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -44,7 +45,7 @@ impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(17);
+    pub const NEWEST: ClusterVersion = ClusterVersion(18);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -102,6 +103,8 @@ pub const BROKER_TARGETS: ClusterVersion = ClusterVersion(16);
 pub const EXTERNAL_KMS: ClusterVersion = ClusterVersion(16);
 /// `Command::OpenSpareStage` needs this version.
 pub const SPARE_STAGES: ClusterVersion = ClusterVersion(17);
+/// `Command::BucketSnapshot` needs this version.
+pub const BUCKET_SNAPSHOTS: ClusterVersion = ClusterVersion(18);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
@@ -110,6 +113,7 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Command::Pack(_) => PACK_COMMANDS,
         Command::BuildKeyIndex => KEY_INDEX,
         Command::OpenSpareStage(_) => SPARE_STAGES,
+        Command::BucketSnapshot(_) => BUCKET_SNAPSHOTS,
         Command::Released(body) => needed_by_released(body),
     }
 }

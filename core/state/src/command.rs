@@ -11,10 +11,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use minikv_base::ids::{DriveId, VShard};
+use minikv_base::ids::{BucketId, DriveId, VShard};
 use minikv_base::types::content::{Copies, Malformed};
 use minikv_base::types::preserved::Preserved;
-use minikv_proto::{append, entry as wire, packs};
+use minikv_proto::{append, bucket_snapshot, entry as wire, packs};
 use prost::Message;
 
 use super::entry::Body;
@@ -23,6 +23,7 @@ const APPEND_TABLE: u32 = 256;
 const PACK_TABLE: u32 = 257;
 const KEY_INDEX_TABLE: u32 = 258;
 const SPARE_STAGE_TABLE: u32 = 259;
+const BUCKET_SNAPSHOT_TABLE: u32 = 260;
 
 /// A decoded body. A malformed command is still committed, and apply rejects it.
 #[derive(Debug)]
@@ -35,6 +36,8 @@ pub enum Command<'a> {
     BuildKeyIndex,
     /// Opens a stage for any key of a shard.
     OpenSpareStage(Result<VShard, Malformed>),
+    /// Creates, deletes or schedules snapshots of a bucket.
+    BucketSnapshot(Result<Box<bucket_snapshot::Command>, Malformed>),
     /// A body that means what `entry.proto` calls it.
     Released(&'a Body),
 }
@@ -63,6 +66,10 @@ impl Command<'_> {
                 Some(&[vshard]) => Ok(VShard(vshard)),
                 _ => Err(Malformed("shard of a spare stage")),
             }),
+            BUCKET_SNAPSHOT_TABLE => {
+                let command = value_of(put).map(Box::new);
+                Command::BucketSnapshot(command.ok_or(Malformed("command for a bucket snapshot")))
+            }
             _ => return None,
         })
     }
@@ -106,6 +113,15 @@ pub fn build_key_index() -> Body {
 /// Encodes `Command::OpenSpareStage`.
 pub fn open_spare_stage(vshard: VShard) -> Body {
     opaque(SPARE_STAGE_TABLE, Some(vec![vshard.0].into()))
+}
+
+/// Encodes `Command::BucketSnapshot`.
+pub fn bucket_snapshot(bucket: BucketId, what: bucket_snapshot::command::What) -> Body {
+    let command = bucket_snapshot::Command {
+        bucket: bucket.0,
+        what: Some(what),
+    };
+    opaque(BUCKET_SNAPSHOT_TABLE, Some(command.encode_to_vec().into()))
 }
 
 fn opaque(table: u32, value: Option<Bytes>) -> Body {

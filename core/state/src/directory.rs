@@ -159,6 +159,9 @@ impl ApplyContext<'_> {
                     "versioning, once enabled, can only be suspended",
                 ));
             }
+            if versioning != row::Versioning::Enabled && self.uses_snapshots(BucketId(bucket.id))? {
+                return Err(Refusal::Locked.into());
+            }
             bucket.versioning = versioning as i32;
         }
         bucket.lock |= change.lock;
@@ -356,7 +359,7 @@ impl ApplyContext<'_> {
             .ok_or_else(|| damaged(&key, "a bucket ID without a bucket row"))?)
     }
 
-    /// Writes the intent of the transaction that deletes the bucket.
+    /// Writes the intent of the transaction that deletes the bucket or takes a snapshot of it.
     pub fn prepare_close_name(&mut self, id: BucketId, txn: &TxnRef) -> Result<(), Stop> {
         let mut bucket = self.directory_bucket(id)?;
         if let Some(other) = closing(&bucket)? {
@@ -424,7 +427,7 @@ impl ApplyContext<'_> {
     }
 }
 
-/// The transaction that is deleting this bucket.
-fn closing(bucket: &row::DirectoryBucket) -> Result<Option<TxnRef>, Stop> {
+/// The transaction that has closed this bucket to changes.
+pub(super) fn closing(bucket: &row::DirectoryBucket) -> Result<Option<TxnRef>, Stop> {
     of_row(bucket.closing.as_ref().map(TxnRef::of_row).transpose())
 }

@@ -10,6 +10,7 @@
 pub mod apply;
 mod apply_context;
 pub mod apply_result;
+pub mod bucket_snapshots;
 mod bucket_state;
 mod changes;
 pub mod claim;

@@ -215,6 +215,8 @@ impl ApplyContext<'_> {
         }
         if prepared.close_bucket != 0 {
             self.finish_close(BucketId(prepared.close_bucket), committed)?;
+        } else if prepared.keys.is_empty() {
+            self.finish_snapshot(id, committed)?;
         }
         Ok(self.ledger.delete(key)?)
     }
@@ -272,7 +274,11 @@ impl ApplyContext<'_> {
         txn: &TxnRef,
     ) -> Result<(), Stop> {
         if self.group.id == GroupId::DIRECTORY {
-            return self.prepare_close_name(id, txn);
+            self.prepare_close_name(id, txn)?;
+            if self.uses_snapshots(id)? {
+                return Err(Refusal::BucketNotEmpty.into());
+            }
+            return Ok(());
         }
         let Some(row) = self.bucket(id)?.filter(|row| row.facts.is_some()).cloned() else {
             return Err(TryAgain::FactsBehind(id).into());

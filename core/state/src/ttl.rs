@@ -156,11 +156,14 @@ impl ApplyContext<'_> {
     }
 
     /// Deletes the key of an expired timer. Returns false if an undecided transaction holds the
-    /// key.
+    /// key or its bucket.
     fn time_out_key(&mut self, name: row::TimerName, timer: &row::Timer) -> Result<bool, Stop> {
         let place = self.place_of(timer)?;
         let current = self.current_row(&place)?;
-        if intent_of(&place, &current)?.is_some() {
+        let is_closed = self
+            .bucket(place.bucket)?
+            .is_some_and(|row| row.closing.is_some());
+        if is_closed || intent_of(&place, &current)?.is_some() {
             return Ok(false);
         }
         let named = current.timer.and_then(|timer| timer.name);

@@ -225,9 +225,10 @@ impl ApplyContext<'_> {
     }
 
     /// Releases the content and usage of a version that is no longer in any row. Every removed
-    /// version passes through here, so this is where object lock is enforced.
+    /// version passes through here, so this is where object lock and snapshots protect it.
     fn drop_version(&mut self, place: &WriteTarget, gone: row::Version) -> Result<(), Stop> {
         self.check_lock(&gone)?;
+        self.check_snapshots(place, &gone)?;
         self.drop_alias(place, &gone)?;
         self.charge(place.bucket, Delta::version(&gone, -1))?;
         self.drop_content(place.vshard, gone.content)

@@ -988,6 +988,7 @@ pub struct DeleteTenant {
 /// - 257: `value` is a `minikv.packs.Command` (cluster version 14).
 /// - 258: no value. Adds the next keys to the key index (cluster version 15).
 /// - 259: `value` is one byte, a shard. Opens a spare stage (cluster version 17).
+/// - 260: `value` is a `minikv.bucket_snapshot.Command` (cluster version 18).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutOpaque {
     #[prost(uint32, tag = "1")]

@@ -744,7 +744,7 @@ pub struct Bucket {
     pub usage: ::core::option::Option<Usage>,
     #[prost(message, optional, tag = "3")]
     pub account: ::core::option::Option<Account>,
-    /// A DeleteBucket is prepared.
+    /// The prepared transaction that has closed the bucket to writes: a DeleteBucket or a snapshot.
     #[prost(message, optional, tag = "4")]
     pub closing: ::core::option::Option<TxnRef>,
     /// Number of intents on keys of this bucket.
@@ -842,7 +842,7 @@ pub struct DirectoryBucket {
     /// The gateway's own encoding (tagging, CORS, ...).
     #[prost(bytes = "bytes", tag = "9")]
     pub settings: ::prost::bytes::Bytes,
-    /// A DeleteBucket is prepared.
+    /// The prepared transaction that has closed the bucket to changes: a DeleteBucket or a snapshot.
     #[prost(message, optional, tag = "10")]
     pub closing: ::core::option::Option<TxnRef>,
     #[prost(message, optional, tag = "11")]

@@ -14,7 +14,7 @@ use minikv_tests::cluster::client_kinds::ClientKinds;
 use minikv_tests::cluster::faults::Faults;
 use minikv_tests::cluster::logs::Logs;
 use minikv_tests::cluster::rare_states::Coverage;
-use minikv_tests::cluster::{SimulationPlan, simulate, swarm};
+use minikv_tests::cluster::{SimulationPlan, bucket_snapshots, simulate, swarm};
 use minikv_tests::planted;
 use parking_lot::Mutex;
 
@@ -105,6 +105,7 @@ impl Arguments {
             clients: self.clients.parse().unwrap_or(ClientKinds::all()),
             storm: Duration::from_secs(self.storm),
             drives: self.drives.into(),
+            bucket_snapshots: bucket_snapshots::are_in_seed(self.from, self.mix == Mix::Swarm),
             steps: self.twice,
             ..SimulationPlan::default()
         };

@@ -11,7 +11,9 @@
 //!   nodes, operator, trace, logs                      the cluster, its membership changes, the event trace
 //!   client_kinds, clients, objects, listings,         the clients
 //!     versions, buckets, limits, locks, abandoned_uploads, history
+//!   bucket_snapshots                                  clients of snapshots, and their audit
 //!   downloads                                         slow readers after the faults
+//!   standby                                           a standby that follows, and is promoted
 //!   audit                                             what is read and compared at the end
 //!   faults, storm, disks, restores, wrong_clock       the faults, and when they come
 //!   drives, drive_faults, drive_audit                 the drives, their faults, and their part of the audit
@@ -23,6 +25,7 @@
 
 pub mod abandoned_uploads;
 mod audit;
+pub mod bucket_snapshots;
 pub mod buckets;
 pub mod client_kinds;
 pub mod clients;
@@ -45,6 +48,7 @@ pub mod raft_events;
 pub mod rare_states;
 pub mod request_steps;
 mod restores;
+mod standby;
 pub mod storm;
 pub mod swarm;
 pub mod three_nodes;
@@ -82,6 +86,7 @@ use self::operator::Operator;
 use self::raft_events::RaftEvents;
 use self::rare_states::RareState;
 use self::request_steps::RequestSteps;
+use self::standby::StandbySite;
 use self::storm::Storm;
 use self::trace::{Trace, now, seconds};
 use self::triggered_faults::Quiet;
@@ -108,9 +113,11 @@ pub struct SimulationPlan {
     /// How long faults are injected.
     pub storm: Duration,
     pub clients: ClientKinds,
+    pub bucket_snapshots: bool,
     pub limits: NodeLimits,
     /// The average time between two forced checkpoints or compactions during the storm. `None`: none is forced.
     pub maintenance_every: Option<Duration>,
+    pub has_standby: bool,
     /// Record every step of the scheduler, to compare runs.
     pub steps: bool,
 }
@@ -134,8 +141,10 @@ impl Default for SimulationPlan {
             faults: Faults::all(),
             storm: Duration::from_secs(20),
             clients: ClientKinds::all(),
+            bucket_snapshots: false,
             limits: nodes::fixed_limits(),
             maintenance_every: None,
+            has_standby: false,
             steps: false,
         }
     }
@@ -440,11 +449,22 @@ impl Simulation {
         if self.plan.clients.has(ClientKind::Watchers) {
             self.watchers.prepare().await?;
         }
+        let snapshots = self.prepare_snapshots().await?;
         let dated = self.open_dated_uploads().await?;
         let terms = self.agreement.terms();
+        let mut following = None;
+        if self.plan.has_standby {
+            let site = StandbySite::start(self.seed, &self.nodes, &self.trace).await?;
+            following = Some(task::spawn(site.follow_with_crashes(self.plan.storm)));
+        }
 
         let stop = Arc::new(AtomicBool::new(false));
-        let working = self.start_clients(&stop);
+        let mut working = self.start_clients(&stop);
+        working.extend(
+            snapshots
+                .iter()
+                .flat_map(|clients| clients.start(self.seed, &stop)),
+        );
         let mut storm = Storm {
             nodes: self.nodes.clone(),
             net: self.net.clone(),
@@ -522,6 +542,11 @@ impl Simulation {
         if operated {
             self.all_nodes_serve(&bucket).await?;
         }
+        let mut promoting = None;
+        if let Some(following) = following {
+            let site = following.await.map_err(|error| error.to_string())??;
+            promoting = Some(site.finish().await?);
+        }
         stop.store(true, Ordering::Relaxed);
         for client in working {
             client.await.map_err(|error| error.to_string())?;
@@ -530,6 +555,9 @@ impl Simulation {
             self.locks.all_end().await?;
         }
         self.check_dated_uploads(dated).await?;
+        if let Some(snapshots) = &snapshots {
+            self.audit_snapshots(snapshots).await?;
+        }
         self.nothing_is_left().await?;
         self.read_everything().await?;
         if self.plan.clients.has(ClientKind::Watchers) {
@@ -547,6 +575,9 @@ impl Simulation {
             self.audit_drives().await?;
         }
         self.audit().await?;
+        if let Some(promoting) = promoting {
+            promoting.await.map_err(|error| error.to_string())??;
+        }
         for node in self.running() {
             let counts = node.scrub_counts();
             self.outcome.scrubbed.0 += counts.found;

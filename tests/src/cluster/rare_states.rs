@@ -57,6 +57,17 @@ rare_states! {
     DataMoved = "data-moved",
     /// An upload used a stage that was opened before it arrived.
     SpareStageUsed = "spare-stage-used",
+    /// A standby's round read only the keys that had changed.
+    StandbyTracked = "standby-tracked",
+    /// A later round than the first had to compare key ranges.
+    StandbyScanned = "standby-scanned",
+    StandbyCrashed = "standby-crashed",
+    /// A standby was promoted, and equaled a hold.
+    StandbyPromoted = "standby-promoted",
+    /// A bucket snapshot with objects was read again, and had not changed.
+    BucketSnapshotReread = "bucket-snapshot-reread",
+    /// A bucket snapshot prevented a delete.
+    BucketSnapshotKeptVersion = "bucket-snapshot-kept-version",
 }
 
 /// A run of this many seeds must reach every state.

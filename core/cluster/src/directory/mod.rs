@@ -17,6 +17,8 @@ mod quota_allocate;
 mod quota_usage;
 mod rates;
 pub mod secrets;
+pub(crate) mod snapshot_creation;
+mod snapshots;
 pub(crate) mod tables;
 
 use std::sync::Arc;

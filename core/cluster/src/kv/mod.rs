@@ -27,6 +27,7 @@ mod quota;
 mod read_fence;
 mod renew;
 mod small_values;
+pub mod snapshots;
 mod stage;
 mod transact;
 mod uploads;
@@ -47,8 +48,8 @@ use minikv_base::types::preserved::Preserved;
 pub use minikv_base::types::*;
 pub use minikv_proto::rates::TenantRates;
 pub use minikv_state::cluster_version::{
-    BLOCKED_ENCRYPTION, ClusterVersion, GROUPS_AND_PROVIDERS, ORIGINS, POLICY_DIALECTS,
-    REPLACES_TAGS, TENANT_DESTINATIONS, TENANT_RATES, WEBSITES,
+    BLOCKED_ENCRYPTION, BUCKET_SNAPSHOTS, ClusterVersion, GROUPS_AND_PROVIDERS, ORIGINS,
+    POLICY_DIALECTS, REPLACES_TAGS, TENANT_DESTINATIONS, TENANT_RATES, WEBSITES,
 };
 pub use minikv_state::identity::{EXTERNAL_USER_ROWS, SESSION_ROWS};
 use minikv_state::read;
@@ -425,6 +426,20 @@ impl Kv {
     pub async fn put_backup_record(&self, revision: u64, value: Bytes) -> Result<bool, KvError> {
         self.router()
             .put_shared_row(tables::BACKUPS, "record".into(), revision, Some(value))
+            .await
+    }
+
+    /// Like `shared_row`, for the record of standbys.
+    #[doc(hidden)]
+    pub fn standby_record(&self) -> BoxFuture<'_, Result<Option<SharedRow>, KvError>> {
+        Box::pin(async move { self.router().shared_row(tables::BACKUPS, b"standbys").await })
+    }
+
+    /// Like `put_shared_row`, for the record of standbys.
+    #[doc(hidden)]
+    pub async fn put_standby_record(&self, revision: u64, value: Bytes) -> Result<bool, KvError> {
+        self.router()
+            .put_shared_row(tables::BACKUPS, "standbys".into(), revision, Some(value))
             .await
     }
 

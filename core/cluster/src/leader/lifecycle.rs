@@ -30,6 +30,7 @@ use minikv_base::types::lifecycle::{Lifecycle, LifecycleCounts, Rank, Rules, Sto
 use minikv_base::types::{KvError, Refusal};
 use minikv_proto::entry::{self as wire, expire::What};
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
+use minikv_state::bucket_snapshots::cuts::{self, VersionAt};
 use minikv_state::cluster_version::EXPIRE_BATCHES;
 use minikv_state::entry::{Body, crc64};
 use minikv_state::group_time::UntrustedPeriods;
@@ -42,6 +43,7 @@ use parking_lot::Mutex;
 use crate::group::Group;
 use crate::shard::router::Router;
 use crate::time::TOLERANCE_MS;
+use crate::txn::resolver;
 
 /// Rows that are read together.
 const PAGE: usize = 500;
@@ -149,6 +151,7 @@ impl WalkOutcome {
 
 /// A walk of one bucket in one group.
 struct Walk<'a> {
+    router: &'a Router,
     group: &'a Group,
     bucket: &'a BucketWithRules,
     now_ms: u64,
@@ -273,6 +276,7 @@ impl Walker {
                 break;
             };
             let walk = Walk {
+                router,
                 group,
                 bucket,
                 now_ms,
@@ -357,6 +361,7 @@ impl Walker {
             let view = walk.group.read().await?;
             let started = clock::now();
             let periods = UntrustedPeriods::read(&*view).map_err(unreadable)?;
+            let snapshots = cuts::ids(&*view, walk.bucket.id).map_err(unreadable)?;
             let mut due = Vec::new();
             let page = read::lifecycle_page(
                 &*view,
@@ -373,7 +378,23 @@ impl Walker {
                     let what = match version.rank {
                         Rank::Newest => What::Newest(seq),
                         Rank::LoneMarker => What::LoneMarker(seq),
-                        Rank::Noncurrent { .. } => What::Noncurrent(seq),
+                        Rank::Noncurrent { marker, .. } => {
+                            let at = VersionAt {
+                                bucket: walk.bucket.id,
+                                key: version.key,
+                                seq,
+                                is_delete_marker: marker,
+                            };
+                            // This only saves a rejected entry per day. Apply decides, and reports errors.
+                            if matches!(
+                                cuts::protecting_snapshot(&*view, &snapshots, &at),
+                                Ok(Some(_))
+                            ) {
+                                self.counts.lock().protected += 1;
+                                return;
+                            }
+                            What::Noncurrent(seq)
+                        }
                     };
                     due.push(wire::Expire {
                         target: Some(walk.target(&owned, version.key)),
@@ -462,9 +483,7 @@ impl Walker {
                 return Ok(WalkOutcome::Stale);
             }
             let separate = self.expire_together(walk, some).await?;
-            let committed = separate
-                .iter()
-                .map(|expire| walk.group.propose_idempotent(Body::Expire(expire.clone())));
+            let committed = separate.iter().map(|expire| walk.expire(expire));
             for (expire, answer) in separate.iter().zip(join_all(committed).await) {
                 ended = ended.and(self.count(expire, answer?));
             }
@@ -567,6 +586,20 @@ fn with_trusted_ages<'a>(
 }
 
 impl Walk<'_> {
+    /// Waits if a snapshot has closed the bucket. Otherwise each snapshot would repeat the whole walk.
+    async fn expire(&self, expire: &wire::Expire) -> Result<ApplyResult, KvError> {
+        let propose = || self.group.propose_idempotent(Body::Expire(expire.clone()));
+        match propose().await? {
+            ApplyResult::TryAgain(TryAgain::Blocked(txn))
+                if txn.id.coordinator == GroupId::DIRECTORY =>
+            {
+                resolver::resolve_after_wait(self.router, self.group, &txn).await?;
+                propose().await
+            }
+            result => Ok(result),
+        }
+    }
+
     /// The prefixes that have rows in a shard, as of the read that began the walk or later.
     fn occupied<'p>(
         &mut self,

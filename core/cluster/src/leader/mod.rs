@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `sweep` | abandons idle stages and uploads, releases unreferenced chunks, finishes orphaned transactions |
 //! | `lifecycle` | expires objects by the lifecycle rules of their buckets |
+//! | `bucket_snapshots` | runs snapshot schedules, and removes the cuts of deleted snapshots |
 //! | `group_time` | records that time is trusted again, and enables corrections of stored times |
 //! | `key_index` | builds the key index of a group that predates it |
 //! | `timers` | removes keys whose TTL has expired |
@@ -19,6 +20,7 @@
 //! readers (`group::leader_memory`), missing copies, which each replica repairs itself (`repair`).
 
 pub mod balance;
+pub mod bucket_snapshots;
 pub mod group_time;
 pub mod heartbeat;
 pub mod key_index;

@@ -5,6 +5,7 @@
 //! | stages without progress are abandoned | `abandon_after` |
 //! | multipart uploads that are never completed are aborted | `upload_expiry`; immediately if their bucket was deleted |
 //! | bytes on the free list are released | `release_after` |
+//! | the cuts of deleted bucket snapshots are removed | immediately |
 //! | sessions of dead processes are ended | `session_idle` |
 //! | orphaned transactions are aborted or finished; pending bucket state pushes and quota allocations are finished | `TXN_AGE` |
 //!
@@ -37,6 +38,7 @@ use minikv_state::intent::TxnState;
 use minikv_state::read;
 use minikv_storage::engine::unreadable;
 
+use super::bucket_snapshots::drop_orphaned_cuts;
 use crate::group::Group;
 use crate::pack::{Drives, all_packed_runs};
 use crate::shard::router::Router;
@@ -114,6 +116,7 @@ async fn one(
     free_uploads(group).await?;
     let progress = release(&router.drives, group, limits).await?;
     end_sessions(group, limits).await?;
+    drop_orphaned_cuts(router, group).await?;
     finished.map(|()| progress)
 }
 

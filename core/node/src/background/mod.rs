@@ -22,7 +22,7 @@ pub(super) use file_check::FileChecks;
 use minikv_base::env::task;
 use minikv_base::jobs::{JobProgress, Schedule};
 use minikv_base::types::KvError;
-use minikv_cluster::leader::{key_index, sweep};
+use minikv_cluster::leader::{bucket_snapshots, key_index, sweep};
 use minikv_storage::log::Log;
 pub use scrubber::ScrubCounts;
 pub(super) use scrubber::{ScrubFinding, Scrubber};
@@ -77,6 +77,8 @@ pub(super) fn start(node: &Arc<Node>) {
     });
     let schedule = Schedule::polling(key_index::INTERVAL);
     spawn(node, "key-index", schedule, |node| async move {
+        // Shares this poll, so that an idle node needs no further timer.
+        bucket_snapshots::start_schedules_if_needed(&node.router);
         key_index::round(&node.router).await
     });
     if let Some(walker) = &node.walker {

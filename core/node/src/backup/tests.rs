@@ -10,7 +10,9 @@ use bytes::Bytes;
 use minikv_base::env::disk::Disk;
 use minikv_base::env::{clock, random, task};
 use minikv_base::ids::{GroupId, VShard};
-use minikv_base::types::{Bucket, NewContent, TransactChange, TransactWrite};
+use minikv_base::types::{
+    Bucket, NewContent, TransactChange, TransactWrite, VersionSelector, Versioning,
+};
 use minikv_cluster::kv::Kv;
 use minikv_proto::backup::{self as wire, Read, Row, ask::What};
 use minikv_sim::{SimDisk, run};
@@ -136,6 +138,54 @@ fn backup_of_a_busy_cluster_has_no_partial_transaction() {
             }
         }
     });
+}
+
+#[test]
+fn backup_during_the_creation_of_a_bucket_snapshot_has_all_of_it_or_none() {
+    let has_snapshot = [0, 3, 6, 9, 12, 100].map(|delay_ms| {
+        run(1, async move {
+            let (node, _) = one_object().await;
+            let kv = node.kv();
+            let bucket = kv
+                .change_bucket("b", |bucket| bucket.versioning = Versioning::Enabled)
+                .await
+                .unwrap();
+            task::spawn(async move { kv.create_snapshot(bucket.id, Some("s")).await });
+            clock::sleep(Duration::from_millis(delay_ms)).await;
+            let copy = restored(
+                read_all(&node, node.begin_backup().await.unwrap()).await,
+                &disk(2),
+            )
+            .await;
+            let kv = copy.kv();
+            put(&kv, &bucket, "a", Bytes::from("second")).await;
+            let removed = kv
+                .delete(
+                    &bucket,
+                    "a".into(),
+                    VersionSelector::Null,
+                    Default::default(),
+                )
+                .await;
+            if kv.bucket_snapshots(bucket.id).await.unwrap().is_empty() {
+                removed.unwrap();
+                return false;
+            }
+            let view = kv.open_snapshot(bucket.id, "s").await.unwrap();
+            for (which, is_included) in [
+                (VersionSelector::Null, true),
+                (VersionSelector::Current, false),
+            ] {
+                let version = kv.head(&bucket, b"a", &which).await.unwrap().unwrap();
+                assert_eq!(view.includes(&version), is_included);
+            }
+            true
+        })
+    });
+    assert!(
+        matches!(has_snapshot, [false, .., true]),
+        "{has_snapshot:?}"
+    );
 }
 
 #[test]

@@ -265,6 +265,7 @@ fn is_of_clients(body: &Body) -> bool {
     let body = match Command::decode(body) {
         Command::Released(Body::PutOpaque(put)) => return identity::is_sign_in(put),
         Command::Released(body) => body,
+        Command::BucketSnapshot(_) => return true,
         newer => return newer.lease().is_some(),
     };
     matches!(

@@ -15,11 +15,13 @@
 //!
 //! Elsewhere: what a row holds (`row.proto`, docs/formats/keys.md).
 
+mod bucket_snapshot;
 mod directory;
 mod group;
 mod object;
 mod pack;
 
+pub(crate) use bucket_snapshot::*;
 use bytes::Bytes;
 pub use directory::*;
 pub use group::*;

@@ -64,7 +64,7 @@ pub fn buckets<'a>(
     rows(view, range, |_, bucket| bucket_of_row(bucket).ok())
 }
 
-/// The transaction that is deleting this bucket.
+/// The transaction that has closed this bucket to changes.
 pub fn closing(view: &dyn View, name: &str) -> Result<Option<TxnRef>, EngineError> {
     let key = keys::directory_bucket(name);
     let found: Option<row::DirectoryBucket> = row(view, &key)?;

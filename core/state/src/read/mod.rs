@@ -67,7 +67,7 @@ fn sound<T>(key: &[u8], parsed: Result<T, Malformed>) -> Result<T, EngineError> 
 
 /// The rows of a range, converted by `make`. A row that `make` cannot convert is reported as
 /// damaged.
-fn rows<'a, M: Message + Default, T: 'a>(
+pub(crate) fn rows<'a, M: Message + Default, T: 'a>(
     view: &'a dyn View,
     range: KeyRange,
     make: impl Fn(&Bytes, M) -> Option<T> + 'a,

@@ -2,16 +2,18 @@
 //! inspects them, so an entry must never crash the process, stop a healthy group, or apply
 //! partially.
 
-use minikv_base::ids::GroupId;
+use minikv_base::ids::{BucketId, GroupId};
 use minikv_base::types::{Conditions, Versioning};
 use minikv_proto::entry as wire;
 use proptest::prelude::*;
 use prost::Message;
 
 use super::golden::all_entries;
+use super::golden_snapshots;
 use super::world::*;
 use crate::apply::{GroupContext, MAX_OPERATIONS, apply};
 use crate::apply_result::ApplyResult;
+use crate::command::bucket_snapshot;
 use crate::entry::Entry;
 
 /// A data group with a little of everything in it.
@@ -54,6 +56,8 @@ fn directory() -> World {
 /// An entry of some kind with some of its bytes changed, if it still decodes.
 fn entry_of(kind: usize, changes: &[(u16, u8)], command: Option<(u64, u64, u64)>) -> Option<Entry> {
     let mut samples = all_entries();
+    samples
+        .extend(golden_snapshots::commands().map(|(_, what)| bucket_snapshot(BucketId(7), what)));
     let body = samples.swap_remove(kind % samples.len());
     let entry = Entry {
         now_ms: 2_000_000,

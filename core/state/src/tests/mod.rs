@@ -8,6 +8,10 @@ pub mod world;
 #[cfg(test)]
 mod appends;
 #[cfg(test)]
+mod bucket_snapshots;
+#[cfg(test)]
+mod bucket_snapshots_model;
+#[cfg(test)]
 mod changes;
 #[cfg(test)]
 mod delete_bucket;
@@ -27,6 +31,8 @@ mod golden_cluster;
 mod golden_lock;
 #[cfg(test)]
 mod golden_packs;
+#[cfg(test)]
+mod golden_snapshots;
 #[cfg(test)]
 mod golden_ttl;
 #[cfg(test)]
