@@ -7,6 +7,7 @@
 //!                             crash (every crash of a few steps), crash_cycles (many crashes in a row),
 //!                             on_disk and damaged (flipped bits), hard_disks (their timing)
 //!   a simulated cluster       cluster (nodes, network, clients, faults), invariants (what must hold)
+//!   standby                   a simulated primary, and the checks of a promoted standby
 //!   tests of the tests        planted (bugs that can be switched on), planted_edits, planted_check (whether one was caught)
 //!   real processes            server_process (starts and kills them), server (configures them), s3 (talks to them),
 //!                             load (keeps the history), rerun (tests that need their own namespaces)
@@ -41,6 +42,7 @@ pub mod s3;
 pub mod server;
 pub mod server_process;
 pub mod sign;
+pub mod standby;
 pub mod steps;
 pub mod usage_check;
 pub mod world;

@@ -98,6 +98,15 @@ impl Inner {
                     .ok_or_else(|| failed("this node is not running"))
             }
 
+            request::What::Compare(request) => {
+                let node = self.service.read().clone();
+                let node = node.ok_or_else(|| failed("this node is not running"))?;
+                node.compare(request)
+                    .await
+                    .map(response::What::Difference)
+                    .map_err(failed)
+            }
+
             request::What::List(request) => {
                 let group = request.group;
                 let absent = || failed(format!("g{group} has no running replica on this node"));

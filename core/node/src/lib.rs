@@ -12,6 +12,7 @@
 //!   background/         sweeps, compaction, scrubbing, repair from mirror copies
 //!   upkeep/             operator commands: verify, repair, compact
 //!   backup/             a point-in-time copy of all groups, and restoring from it
+//!   standby/            a restore that stays up to date, and its promotion
 //!   recover             `minikv recover`, on a stopped node
 //!   consistency_check   for tests: checks stored data against the rows that reference it
 //! ```
@@ -85,6 +86,7 @@ mod sleep_tests;
 mod snapshot_resume_tests;
 #[cfg(test)]
 mod spare_stage_tests;
+pub mod standby;
 mod start;
 mod start_cleanup;
 mod start_error;

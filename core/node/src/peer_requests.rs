@@ -24,6 +24,7 @@ use minikv_cluster::replica::peers::PeerFailure;
 use minikv_drives::DriveManager;
 use minikv_proto::drive;
 use minikv_proto::peer::{self, ask, proposed, reply};
+use minikv_proto::standby::{Compare, Difference};
 use minikv_proto::{backup, row};
 
 use super::boot::diverged::{self, DIVERGED};
@@ -56,6 +57,8 @@ pub(super) trait NodeService: Send + Sync {
     fn survey(&self, asked: peer::Survey) -> BoxFuture<'_, Result<peer::Surveyed, HostError>>;
     /// Holds groups for a backup, or reads them.
     fn backup(&self, asked: backup::Ask) -> BoxFuture<'_, Result<backup::Answer, HostError>>;
+    /// Compares held rows with those of a standby.
+    fn compare(&self, request: Compare) -> BoxFuture<'_, Result<Difference, HostError>>;
     /// Serves a request about drives or packs.
     fn drive(&self, asked: drive::Ask) -> BoxFuture<'_, Result<drive::Answer, HostError>>;
     /// This node's drives, once they are open.

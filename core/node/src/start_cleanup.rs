@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 
 use minikv_base::env::disk::{DirLock, Disk, Open, remove_all};
 
-use super::StartError;
 use super::backup::RESTORE_MARKER;
 use super::boot::new_directory;
+use super::{StartError, standby};
 
 pub(super) const LOCK: &str = "lock";
 
@@ -59,6 +59,14 @@ impl StartCleanup {
         if entries.iter().any(|one| one.path.ends_with(RESTORE_MARKER)) {
             let dir = self.dir.display().to_string();
             return Err(StartError::HalfRestored { dir });
+        }
+        if entries.iter().any(standby::is_marker) {
+            return Err(StartError::Io {
+                what: format!("{} is a standby", self.dir.display()),
+                cause: io::Error::other(
+                    "a server can start there only after `minikv restore --promote` has finished",
+                ),
+            });
         }
         let is_new = new_directory::is_new(disk, &self.dir);
         self.is_new = is_new.map_err(StartError::io("list", &self.dir))?;

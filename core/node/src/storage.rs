@@ -10,7 +10,7 @@
 //!   anything reads it.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -255,6 +255,22 @@ impl Storage {
         memory
             .or_insert_with(|| Arc::new(LeaderMemory::new()))
             .clone()
+    }
+
+    /// Opens rows that belong to no running group.
+    pub(super) async fn open_rows(
+        &self,
+        dir: PathBuf,
+        if_missing: IfMissing,
+    ) -> Result<Native, EngineError> {
+        let store = StoreOptions {
+            disk: self.disk.clone(),
+            dir,
+            twins: true,
+            if_missing,
+            cache: self.cache.clone(),
+        };
+        Native::open(store, self.budget.clone(), self.merger.clone()).await
     }
 
     /// Opens an engine that does its own I/O.

@@ -44,7 +44,7 @@ pub struct DataDirSpace {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
-    #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21, 22, 30, 50")]
+    #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21, 22, 30, 50, 60")]
     pub what: ::core::option::Option<request::What>,
 }
 /// Nested message and enum types in `Request`.
@@ -74,11 +74,14 @@ pub mod request {
         /// Status.
         #[prost(message, tag = "50")]
         ReadCondition(super::ReadCondition),
+        /// Standbys.
+        #[prost(message, tag = "60")]
+        Compare(super::super::standby::Compare),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Response {
-    #[prost(oneof = "response::What", tags = "1, 2, 3, 10, 20, 21, 22, 30, 50")]
+    #[prost(oneof = "response::What", tags = "1, 2, 3, 10, 20, 21, 22, 30, 50, 60")]
     pub what: ::core::option::Option<response::What>,
 }
 /// Nested message and enum types in `Response`.
@@ -108,6 +111,9 @@ pub mod response {
         /// Status.
         #[prost(message, tag = "50")]
         Condition(super::Condition),
+        /// Standbys.
+        #[prost(message, tag = "60")]
+        Difference(super::super::standby::Difference),
     }
 }
 /// Sent by a node that has just started, and may have forgotten votes and entries.

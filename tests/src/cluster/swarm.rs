@@ -52,6 +52,7 @@ pub fn draw(seed: u64, full: &SimulationPlan) -> SimulationPlan {
             &[None, Some(300), Some(1_000), Some(3_000)],
         )
         .map(Duration::from_millis),
+        has_standby: super::standby::is_drawn(seed),
         ..full.clone()
     }
 }

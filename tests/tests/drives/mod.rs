@@ -11,7 +11,7 @@ mod healing;
 mod identity;
 mod idle;
 mod lifetimes;
-mod machine;
+pub mod machine;
 mod misplaced;
 mod packs;
 mod recovery;

@@ -243,6 +243,10 @@ impl<'a> Round<'a> {
                 .lock()
                 .record(replica.applied(), index, &changes);
         }
+        if let Some(keys) = replica.changed_keys.get() {
+            let index = self.mark.at.map_or(0, |at| at.index);
+            keys.lock().record(replica.applied(), index, &changes);
+        }
         {
             let mut mark = replica.mark.lock();
             replica.write(EngineBatch {

@@ -23,8 +23,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,6 +48,7 @@ use crate::store::search::Searches;
 use crate::store::stage_watch::StageWatches;
 
 mod apply;
+mod changed_keys;
 mod checkpoints;
 #[cfg(feature = "count-rows")]
 mod counted_view;
@@ -142,6 +143,8 @@ pub struct Replica {
     pub dealt: Mutex<BTreeSet<AccountId>>,
     /// In group 0: the rows that changed last.
     pub(crate) recent_keys: Mutex<recent_keys::RecentKeys>,
+    /// Set by the first request of a standby.
+    changed_keys: OnceLock<Mutex<changed_keys::ChangedKeys>>,
     /// Notified when a key's TTL starts.
     pub timer_set: Notify,
     /// Why this replica has stopped applying entries.
@@ -192,6 +195,7 @@ impl Replica {
             searches: Searches::default(),
             dealt: Mutex::default(),
             recent_keys: Mutex::default(),
+            changed_keys: OnceLock::new(),
             timer_set: Notify::new(),
             stop_reason: Mutex::default(),
             is_stopped: AtomicBool::new(false),

@@ -49,7 +49,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Beyond this many backups, the least recently used one is ended.
 const MAX_HELD: usize = 4;
 /// The target size of a response. The row or item that reaches it is the last one included.
-const ANSWER_BYTES: usize = 1 << 20;
+pub(super) const ANSWER_BYTES: usize = 1 << 20;
 const CONCURRENT_READS: usize = 16;
 
 /// Keyed by backup ID.
@@ -63,7 +63,7 @@ struct Hold {
     last_asked: Instant,
 }
 
-struct Held {
+pub(super) struct Held {
     groups: Vec<(GroupAt, Box<dyn View>)>,
     places: LocationIndexView,
     _packed: Vec<PackedRunsPin>,
@@ -87,6 +87,15 @@ impl Drop for PackedRunsPin {
 }
 
 impl Held {
+    pub(super) fn group(&self, group: u32) -> Result<(&GroupAt, &dyn View), KvError> {
+        match self.groups.iter().find(|(at, _)| at.group == group) {
+            Some((at, view)) => Ok((at, &**view)),
+            None => Err(KvError::Unavailable(format!(
+                "group {group} is not held for this backup on this node"
+            ))),
+        }
+    }
+
     fn marks(&self) -> impl Iterator<Item = &GroupAt> {
         self.groups.iter().map(|(at, _)| at)
     }
@@ -131,7 +140,7 @@ impl Holds {
         task::spawn(end_in_time(Arc::downgrade(self), id));
     }
 
-    fn keep(&self, id: u64) -> Option<Arc<Held>> {
+    pub(super) fn keep(&self, id: u64) -> Option<Arc<Held>> {
         let mut holds = self.0.lock();
         let hold = holds.get_mut(&id)?;
         hold.pause = None;
@@ -162,7 +171,7 @@ async fn end_in_time(holds: Weak<Holds>, id: u64) {
     }
 }
 
-fn ended(host: &GroupHost) -> KvError {
+pub(super) fn ended(host: &GroupHost) -> KvError {
     KvError::Unavailable(format!(
         "node {} does not hold this backup any more: the node restarted, its disk is full, or the backup was idle for five minutes",
         host.identity.node.0
@@ -259,14 +268,7 @@ async fn hold(host: &GroupHost, id: u64, wanted: wire::Hold) -> Result<Vec<Group
 }
 
 fn rows(held: &Held, read: &wire::Read) -> Result<Answer, KvError> {
-    let found = held.groups.iter().find(|(at, _)| at.group == read.group);
-    let not_held = || {
-        KvError::Unavailable(format!(
-            "group {} is not held for this backup on this node",
-            read.group
-        ))
-    };
-    let (_, view) = found.ok_or_else(not_held)?;
+    let (_, view) = held.group(read.group)?;
     let (mut answer, mut bytes) = (Answer::default(), 0);
     for found in view.scan(&read.from, &read.to) {
         if bytes >= ANSWER_BYTES {
@@ -310,7 +312,7 @@ async fn items(
     Ok(items)
 }
 
-pub(super) fn item_named(name: &[u8]) -> Result<LogItem, EngineError> {
+pub(crate) fn item_named(name: &[u8]) -> Result<LogItem, EngineError> {
     LocationKey::read(name)?.item()
 }
 

@@ -4,6 +4,7 @@
 //! ```text
 //!   point_in_time  finds one point in time for all groups, and queries the nodes that hold it
 //!   holds          state that a node holds for a backup: rows, and the locations of their data
+//!   compare        how held rows differ from a standby's
 //!   items          which bytes a row needs
 //!   pieces         values that share a payload
 //!   messages       requests and responses as bytes
@@ -13,6 +14,7 @@
 //! Elsewhere: backup files and reuse of an earlier backup's data (the CLI); the rationale
 //! (`docs/decisions/backups.md`).
 
+mod compare;
 mod holds;
 mod items;
 pub mod messages;
@@ -23,10 +25,11 @@ mod restore;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(super) use holds::{Holds, answer};
+pub(super) use compare::compare;
+pub(super) use holds::{Holds, answer, item_named};
 pub use items::{BackupItemRef, needed_by, spaces_of};
 pub use onto_drives::RestoreOntoDrives;
 pub use pieces::{PayloadPiece, live_items_of};
 pub use point_in_time::BackupPoint;
-pub(super) use restore::MARKER as RESTORE_MARKER;
+pub(super) use restore::{MARKER as RESTORE_MARKER, start_log_after, write_items};
 pub use restore::{Restore, RestoreError};

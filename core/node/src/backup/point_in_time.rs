@@ -24,8 +24,8 @@ use minikv_state::cluster_version::VersionRow;
 use super::holds::{self, MAX_PAUSE};
 use crate::{ClusterVersion, Node};
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A backup that has begun.
 #[derive(Clone, PartialEq, Debug)]
@@ -134,7 +134,7 @@ impl Node {
     }
 
     /// All nodes, starting with this one, because data that it holds need not cross the network.
-    fn all_nodes(&self) -> Vec<NodeId> {
+    pub(super) fn all_nodes(&self) -> Vec<NodeId> {
         let this = self.identity.node;
         let others = self.host.peers.iter().flat_map(|peers| peers.nodes());
         let others = others.filter(|node| *node != this);

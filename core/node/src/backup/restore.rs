@@ -20,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use minikv_base::env::disk::{DirLock, Disk, DiskPath, File, Open, remove_all};
 use minikv_base::env::{Env, task};
-use minikv_base::ids::GroupId;
+use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::Group;
 use minikv_cluster::group::checkpoint::Backpressure;
 use minikv_cluster::raft::types::{mark_of_single_voter, vote_in_unused_term};
@@ -29,8 +29,8 @@ use minikv_proto::backup::{GroupAt, Row};
 use minikv_state::restored::NewCluster;
 use minikv_storage::drive::{self, Drive, DriveContents};
 use minikv_storage::engine::digest::row_hash;
-use minikv_storage::engine::{EngineBatch, EngineError};
-use minikv_storage::log::{Frame, LogError, LogId, LogItem};
+use minikv_storage::engine::{Engine, EngineBatch, EngineError};
+use minikv_storage::log::{Frame, Log, LogError, LogId, LogItem};
 
 use super::holds::item_named;
 use super::items::{inline_of, runs_of};
@@ -407,14 +407,12 @@ impl Restore {
                 node: 0,
                 index: self.pieces.last_index(group.id).unwrap_or(at.index),
             };
-            group.replica.engine.write(EngineBatch {
+            let engine = &*group.replica.engine;
+            engine.write(EngineBatch {
                 changes: self.new_cluster().own_rows(group.id),
-                applied: mark_of_single_voter(last, node)?.encode(),
-                digest_delta: None,
+                ..EngineBatch::default()
             })?;
-            let vote = vote_in_unused_term(None, Some(last), node)?;
-            written(|ack| log.save_vote(group.id, vote, ack)).await?;
-            written(|ack| log.purge(group.id, last, ack)).await?;
+            start_log_after(log, group.id, engine, last, node).await?;
         }
         self.checkpoint().await?;
         self.stop_merging().await;
@@ -441,6 +439,24 @@ impl Restore {
         }
         self.claim.give_back().await;
     }
+}
+
+/// Makes `node` the only voter of a group whose rows end at the entry `last`. The engine then needs a
+/// checkpoint.
+pub(crate) async fn start_log_after(
+    log: &Log,
+    group: GroupId,
+    engine: &dyn Engine,
+    last: LogId,
+    node: NodeId,
+) -> Result<(), RestoreError> {
+    engine.write(EngineBatch {
+        applied: mark_of_single_voter(last, node)?.encode(),
+        ..EngineBatch::default()
+    })?;
+    let vote = vote_in_unused_term(None, Some(last), node)?;
+    written(|ack| log.save_vote(group, vote, ack)).await?;
+    Ok(written(|ack| log.purge(group, last, ack)).await?)
 }
 
 async fn open_storage(env: &Env, options: &NodeOptions) -> Result<Storage, RestoreError> {
@@ -485,7 +501,7 @@ pub(super) fn absent_items(
     Ok(absent)
 }
 
-pub(super) async fn write_items(
+pub(crate) async fn write_items(
     storage: &Storage,
     dir: &Path,
     items: BTreeMap<LogItem, Bytes>,

@@ -52,6 +52,7 @@ use minikv_proto::backup::{Answer as BackupAnswer, Ask as BackupAsk};
 use minikv_proto::drive;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row;
+use minikv_proto::standby::{Compare, Difference};
 use minikv_state::cluster_version::ClusterVersion;
 use minikv_state::read;
 use parking_lot::Mutex;
@@ -492,6 +493,14 @@ impl NodeService for Weak<GroupHost> {
         Box::pin(async move {
             let host = host.ok_or(HostError::Stopping)?;
             Ok(backup::answer(&host, asked).await?)
+        })
+    }
+
+    fn compare(&self, request: Compare) -> BoxFuture<'_, Result<Difference, HostError>> {
+        let host = self.upgrade();
+        Box::pin(async move {
+            let host = host.ok_or(HostError::Stopping)?;
+            Ok(backup::compare(&host, request).await?)
         })
     }
 

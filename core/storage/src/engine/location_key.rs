@@ -83,6 +83,17 @@ impl LocationKey {
         }
     }
 
+    /// Decodes a key that other bytes follow.
+    #[doc(hidden)]
+    pub fn read_prefix(bytes: &[u8]) -> Result<LocationKey, EngineError> {
+        let len = if bytes.first() == Some(&PAYLOAD) {
+            PAYLOAD_LEN
+        } else {
+            FRAME_LEN
+        };
+        LocationKey::read(bytes.get(..len).unwrap_or(bytes))
+    }
+
     pub fn item(&self) -> Result<LogItem, EngineError> {
         let number = |from: usize, to: usize| {
             self.0[from..to]

@@ -16,9 +16,10 @@
 //!   full disk aborts the backup.
 //!
 //! Elsewhere: choosing segments (`plan`), listing their contents (`listing`), moving items
-//! (`log::compaction`).
+//! (`log::compaction`), the log of a standby (`offline`).
 
 mod listing;
+mod offline;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -30,7 +31,7 @@ use std::time::Duration;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::types::KvError;
 use minikv_cluster::group::checkpoint;
-use minikv_cluster::store::log_failed;
+use minikv_cluster::store::{LocalStore, log_failed};
 use minikv_storage::engine::unreadable;
 use minikv_storage::log::{Log, LogError, SegmentInfo, Stream};
 
@@ -62,6 +63,29 @@ impl Compaction {
             first_tracked: log.durable_end(Stream::Blob).segment() + 1,
             stuck: tokio::sync::Mutex::default(),
         }
+    }
+
+    fn survey(&self, store: &LocalStore) -> Survey {
+        let mut survey = Survey::default();
+        for segment in store.log.segments().into_iter().filter(|it| !it.open) {
+            let (stream, number) = (segment.stream, segment.number);
+            let usage = SegmentUsage {
+                id: (stream, number),
+                length: u64::from(segment.length),
+                live: store.places.live(stream, number),
+                dropped: store.places.dropped(stream, number),
+                is_tracked: stream == Stream::Blob && number >= self.first_tracked,
+            };
+            if segment.needed {
+                survey.unpurged.push(usage);
+            } else if usage.live.items == 0 {
+                survey.dead.push(usage.id);
+            } else if store.log.segment_fault(stream, number).is_none() {
+                // A lost segment stays as it is until it is repaired (`segment_repair`).
+                survey.movable.push(usage);
+            }
+        }
+        survey
     }
 }
 
@@ -204,26 +228,7 @@ impl Node {
     }
 
     fn survey(&self) -> Survey {
-        let mut survey = Survey::default();
-        for segment in self.log.segments().into_iter().filter(|it| !it.open) {
-            let (stream, number) = (segment.stream, segment.number);
-            let usage = SegmentUsage {
-                id: (stream, number),
-                length: u64::from(segment.length),
-                live: self.store.places.live(stream, number),
-                dropped: self.store.places.dropped(stream, number),
-                is_tracked: stream == Stream::Blob && number >= self.compaction.first_tracked,
-            };
-            if segment.needed {
-                survey.unpurged.push(usage);
-            } else if usage.live.items == 0 {
-                survey.dead.push(usage.id);
-            } else if self.log.segment_fault(stream, number).is_none() {
-                // A lost segment stays as it is until it is repaired (`segment_repair`).
-                survey.movable.push(usage);
-            }
-        }
-        survey
+        self.compaction.survey(&self.store)
     }
 
     pub(crate) fn waits_for_backup(&self) -> bool {
@@ -274,31 +279,36 @@ impl Node {
             return Ok(0);
         }
         minikv_base::planted!("segment-unlinked-too-early" => return self.unlink_too_early(dead).await);
-        if dead.iter().any(|id| !self.is_recorded(*id)) {
-            self.store.checkpoint_places().await.map_err(unreadable)?;
-        }
-        let mut deleted = 0;
-        for &(stream, number) in dead {
-            if self.is_recorded((stream, number))
-                && self.log.unlink(stream, number).await.map_err(log_failed)?
-            {
-                self.store.places.forget_segment(stream, number);
-                deleted += 1;
-            }
-        }
-        Ok(deleted)
+        unlink_dead(&self.store, dead).await
     }
+}
 
-    /// Whether the durable checkpoint of the location index covers the whole segment, and the index
-    /// references nothing in it.
-    fn is_recorded(&self, (stream, number): SegmentId) -> bool {
-        let complete = self.store.places.complete();
-        let upto = match stream {
-            Stream::Meta => complete.meta,
-            Stream::Blob => complete.blob,
-        };
-        upto.segment() > number && !self.store.places.references(stream, number)
+/// Deletes those of these segments that a checkpoint of the location index shows to be unused.
+async fn unlink_dead(store: &LocalStore, dead: &[SegmentId]) -> Result<usize, KvError> {
+    if dead.iter().any(|id| !is_recorded(store, *id)) {
+        store.checkpoint_places().await.map_err(unreadable)?;
     }
+    let mut deleted = 0;
+    for &(stream, number) in dead {
+        if is_recorded(store, (stream, number))
+            && store.log.unlink(stream, number).await.map_err(log_failed)?
+        {
+            store.places.forget_segment(stream, number);
+            deleted += 1;
+        }
+    }
+    Ok(deleted)
+}
+
+/// Whether the durable checkpoint of the location index covers the whole segment, and the index
+/// references nothing in it.
+fn is_recorded(store: &LocalStore, (stream, number): SegmentId) -> bool {
+    let complete = store.places.complete();
+    let upto = match stream {
+        Stream::Meta => complete.meta,
+        Stream::Blob => complete.blob,
+    };
+    upto.segment() > number && !store.places.references(stream, number)
 }
 
 #[cfg(feature = "planted")]
