@@ -85,6 +85,19 @@ def versions(call: Store) -> None:
 
 
 @scenario
+def snapshots(call: Store) -> None:
+    path = "buckets/locked/snapshots"
+    call("takeSnapshot", f"POST {path}")
+    call("createSnapshot", f"PUT {path}/named")
+    call("browseSnapshot", f"GET {path}/named/objects")
+    call("rewindToSnapshot", f"POST {path}/named/rewind")
+    call("scheduleSnapshots", "PUT buckets/locked/snapshot-schedule?every=1h&keep=2")
+    call("unscheduleSnapshots", "DELETE buckets/locked/snapshot-schedule")
+    for snapshot in json.loads(call("listSnapshots", f"GET {path}").body)["snapshots"]:
+        call("deleteSnapshot", f"DELETE {path}/{snapshot['name']}", status=204)
+
+
+@scenario
 def buckets(call: Store) -> None:
     call("CreateBucket", "PUT /new")
     call("HeadBucket", "HEAD /new")
@@ -308,6 +321,11 @@ def backups(call: Store) -> None:
     call("endBackup", f"DELETE backups/{backup}", status=204)
     call("reportBackup", "POST backup-history", b'{"destination": "/a", "event": {"kind": "failed"}}')
     call("backupHistory", "GET backup-history")
+    # `Track` of standby.proto.
+    call("compareBackup", "POST backups/rows/compare", bytes.fromhex("2a00"))
+    call("reportStandby", "POST standbys", b'{"id": "1", "name": "a", "counter": 0, "advance": true, "missing_items": 0}')
+    call("standbys", "GET standbys")
+    call("forgetStandby", "DELETE standbys/a", status=204)
 
 
 @cache

@@ -32,6 +32,7 @@ PAGES_RUN_ELSEWHERE = {
     "cli-guide.md": "gateway/tests/everyday_commands.rs",
     "key-management.md": "compat-tests/kms/run.py",
     "kv.md": "gateway/tests/kv/manual.rs",
+    "snapshots.md": "gateway/tests/bucket_snapshots.rs",
     "websites.md": "gateway/tests/website.rs",
 }
 # A page, text that identifies one of its blocks, and the reason.
@@ -205,6 +206,21 @@ def imports_and_backups(node: Machine, other: Machine, *_: Machine) -> None:
     expect("hello", node.run("minikv get vault/a --data-dir /srv/minikv"))
 
 
+def standby_takes_over(primary: Machine, standby: Machine, *_: Machine) -> None:
+    primary.follow("standby.md", "--tls auto")
+    primary.run(f"minikv put demo/a README.md && cp minikv-data/tls/ca.pem {standby.home}")
+    access, secret = re.findall(r"key +(\S+)", primary.run("minikv credentials show"))
+    standby.values = {"ACCESS_KEY=...": f"ACCESS_KEY={access}", "SECRET_KEY=...": f"SECRET_KEY={secret}"}
+    standby.follow("standby.md", "--follow")
+    primary.wait_for("minikv status | grep 'west is .* behind'")
+    expect("ago", standby.follow("standby.md", "minikv status"))
+    primary.stop()
+    standby.stop()
+    standby.run("unset MINIKV_ROOT_ACCESS_KEY MINIKV_ROOT_SECRET_KEY")
+    standby.follow("standby.md", "--promote")
+    expect("hello", standby.run(f"AWS_ACCESS_KEY_ID={access} AWS_SECRET_ACCESS_KEY={secret} aws s3 cp s3://demo/a -"))
+
+
 def service_maintenance(node: Machine, *_: Machine) -> None:
     node.run(f"{CERTIFICATE} && mkdir -p /etc/minikv && cp key.pem /etc/minikv && cp ca.crt /etc/minikv/cert.pem")
     node.values = {"minikv-as": "minikv", '"..."': f'"{SECRET}"', "mnt/old-disk": "var/lib/minikv"}
@@ -304,6 +320,7 @@ SCENARIOS: list[Callable[..., None]] = [
     openid_connect,
     ldap,
     imports_and_backups,
+    standby_takes_over,
     service_maintenance,
     traces,
     six_drives_with_tls_are_repaired_and_restored,

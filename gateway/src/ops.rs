@@ -59,9 +59,10 @@ pub mod apply {
 
 pub mod point_in_time {
     pub use minikv_service::ops::point_in_time::{
-        PastFolder, PastObject, PointInTime, RewindAction, RewindChange, RewindStep, browse_past,
-        rewind,
+        PastFolder, PastObject, RewindAction, RewindChange, RewindStep,
     };
+
+    pub use crate::release_0_4::point_in_time::{PointInTime, browse_past, rewind};
 }
 
 pub mod replication {

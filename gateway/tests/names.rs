@@ -225,6 +225,17 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
             "POST",
             "/admin/v1/buckets/demo/rewind?to=2020-01-01T00:00:00Z",
         ),
+        ("POST", "/admin/v1/buckets/demo/snapshots"),
+        ("PUT", "/admin/v1/buckets/demo/snapshots/first"),
+        (
+            "PUT",
+            "/admin/v1/buckets/demo/snapshot-schedule?every=1h&keep=2",
+        ),
+        ("GET", "/admin/v1/buckets/demo/snapshots"),
+        ("DELETE", "/admin/v1/buckets/demo/snapshot-schedule"),
+        ("GET", "/admin/v1/buckets/demo/snapshots/first/objects"),
+        ("POST", "/admin/v1/buckets/demo/snapshots/first/rewind"),
+        ("DELETE", "/admin/v1/buckets/demo/snapshots/first"),
         ("DELETE", "/admin/v1/buckets/none"),
         ("GET", "/admin/v1/buckets/demo/compression"),
         ("PUT", "/admin/v1/buckets/demo/compression?to=zstd"),
@@ -259,6 +270,10 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("POST", "/admin/v1/backups/7/read"),
         ("PUT", "/admin/v1/backups/7"),
         ("DELETE", "/admin/v1/backups/7"),
+        ("POST", "/admin/v1/backups/rows/compare"),
+        ("GET", "/admin/v1/standbys"),
+        ("POST", "/admin/v1/standbys"),
+        ("DELETE", "/admin/v1/standbys/none"),
         ("GET", "/admin/v1/clock"),
         ("POST", "/admin/v1/clock/confirm?time_ms=5"),
         // On a standalone server.
@@ -421,7 +436,7 @@ fn exit_codes(dir: &Path, answers: &mut Answers) -> Vec<String> {
 fn ask_everything(dir: &Path, server: &Server, answers: &mut Answers) {
     answers.add("server", &server.ready.to_string());
     let own = format!("http://{}", server.s3);
-    let commands: [(&str, &[&str]); 36] = [
+    let commands: [(&str, &[&str]); 40] = [
         ("put", &["demo/b/c", "file"]),
         ("get", &["demo/b/c", "back"]),
         ("ls", &["demo/"]),
@@ -438,6 +453,10 @@ fn ask_everything(dir: &Path, server: &Server, answers: &mut Answers) {
         ("bucket compression", &["photos"]),
         ("bucket versioning", &["photos", "enable"]),
         ("bucket rewind", &["photos", "--to", "0s", "--yes"]),
+        ("bucket snapshot create", &["photos", "first"]),
+        ("bucket snapshot ls", &["photos"]),
+        ("bucket snapshot schedule", &["photos"]),
+        ("bucket snapshot delete", &["photos", "first"]),
         ("bucket delete", &["photos"]),
         // The server never connects to this target.
         ("target add", &["hooks", "--url", "http://127.0.0.1:1/"]),

@@ -10,7 +10,7 @@ use crate::interrupted_commands::with_closed_output;
 use crate::process::signed::Key;
 use crate::process::{Server, run_examples};
 
-fn contents(dir: &Path) -> Vec<String> {
+pub fn contents(dir: &Path) -> Vec<String> {
     let keys = cli(dir, "ls -r demo/");
     keys.lines()
         .filter_map(|line| line.rsplit(' ').next())

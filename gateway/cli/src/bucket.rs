@@ -14,7 +14,7 @@ use super::connection::{ConnectionArgs, Prefer, ServerConnection, strip_scheme};
 use super::exit::{Exit, Failure};
 use super::ls::to_the_second;
 use super::output::Output;
-use super::{bucket_grant, rewind, versioning};
+use super::{bucket_grant, bucket_snapshot, rewind, versioning};
 
 #[derive(Args, Debug)]
 pub struct BucketArgs {
@@ -60,7 +60,9 @@ enum BucketCommand {
     },
     /// Show, enable or suspend the versioning of a bucket
     Versioning(Box<versioning::VersioningArgs>),
-    /// Restore a versioned bucket or a prefix to an earlier time
+    /// Create, schedule, list and delete snapshots of a versioned bucket
+    Snapshot(Box<bucket_snapshot::BucketSnapshotArgs>),
+    /// Restore a versioned bucket or a prefix to an earlier time or a snapshot
     Rewind(Box<rewind::RewindArgs>),
     /// Delete an empty bucket, or any bucket with --force
     #[command(
@@ -87,6 +89,7 @@ pub async fn run(args: BucketArgs, output: Output) -> Result<(), Failure> {
         BucketCommand::Grant(args) => return bucket_grant::grant(args, output).await,
         BucketCommand::Revoke(args) => return bucket_grant::set(args, None, output).await,
         BucketCommand::Versioning(args) => return versioning::run(*args, output).await,
+        BucketCommand::Snapshot(args) => return bucket_snapshot::run(*args, output).await,
         BucketCommand::Rewind(args) => return rewind::run(*args, output).await,
         BucketCommand::Create { name, target } => (Method::PUT, name, target, "created"),
         BucketCommand::Delete {

@@ -27,6 +27,7 @@ mod audit;
 mod backup;
 mod bucket;
 mod bucket_grant;
+mod bucket_snapshot;
 mod client_config;
 mod clock;
 mod cluster;
@@ -87,6 +88,7 @@ mod server_profile;
 mod session;
 mod share;
 mod site;
+mod standby;
 mod stat;
 mod status;
 mod tenant;
@@ -202,7 +204,7 @@ enum Command {
     Export(Box<export::ExportArgs>),
     /// Back up a running store or cluster to a directory or another S3 store
     Backup(Box<backup::BackupArgs>),
-    /// Restore a backup into a new data directory
+    /// Restore a backup into a new data directory, or run and promote a standby
     Restore(Box<backup::restore::RestoreArgs>),
     /// Show the server's status
     Status(status::StatusArgs),

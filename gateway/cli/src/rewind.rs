@@ -1,21 +1,23 @@
-//! `minikv bucket rewind`: has the server restore a bucket to an earlier time, step by step.
+//! `minikv bucket rewind`: has the server restore a bucket to an earlier time or a snapshot, step by step.
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use http::Method;
 use minikv_model::config::client_snippets::shell_quoted;
 use minikv_model::object::dates;
+use minikv_service::ops::bucket_snapshots::ListedSnapshot;
 use minikv_service::ops::point_in_time::{RewindAction, RewindChange, RewindStep};
 use serde::Serialize;
 use serde_json::json;
 
-use super::client::{CliClient, ClientCall};
+use super::bucket_snapshot::{self, bucket_call, snapshot_call};
+use super::client::CliClient;
 use super::connection::{ConnectionArgs, split_bucket};
 use super::exit::{Exit, Failure};
 use super::output::{Output, note, visible};
 use super::{confirm, interrupt, time_argument};
 
 #[derive(Args, Debug)]
-#[command(after_help = "\
+#[command(group(ArgGroup::new("moment").required(true)), after_help = "\
 Examples:
   minikv bucket rewind photos --to 2h --dry-run
   minikv bucket rewind photos/2026/ --to 2026-12-24T10:00:00Z
@@ -26,8 +28,11 @@ pub struct RewindArgs {
     /// BUCKET, or BUCKET/PREFIX for all keys that start with PREFIX
     path: String,
     /// A time ago, such as 1h30m or 7d; a date; or a time such as 2026-12-24T10:00:00+01:00. The default zone is UTC
-    #[arg(long, value_name = "TIME", value_parser = time_argument::parse)]
-    to: u64,
+    #[arg(long, value_name = "TIME", value_parser = time_argument::parse, group = "moment")]
+    to: Option<u64>,
+    /// Restore this snapshot instead of a time
+    #[arg(long, value_name = "NAME", group = "moment")]
+    snapshot: Option<String>,
     /// List the changes without making them
     #[arg(long)]
     dry_run: bool,
@@ -50,6 +55,8 @@ impl RewindArgs {
 #[derive(Default, Serialize)]
 struct RewindTotals {
     to: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    snapshot: Option<ListedSnapshot>,
     dry_run: bool,
     restored: u64,
     deleted: u64,
@@ -66,9 +73,13 @@ struct RewindTotals {
 }
 
 impl RewindTotals {
-    fn new(args: &RewindArgs, dry_run: bool) -> RewindTotals {
+    fn new(args: &RewindArgs, snapshot: Option<&ListedSnapshot>, dry_run: bool) -> RewindTotals {
         RewindTotals {
-            to: dates::rfc3339(args.to),
+            to: snapshot
+                .map(|snapshot| snapshot.created.clone())
+                .or(args.to.map(dates::rfc3339))
+                .unwrap_or_default(),
+            snapshot: snapshot.cloned(),
             dry_run,
             after: args.after.clone(),
             warning: prefix_warning(args.bucket_and_prefix().1),
@@ -77,8 +88,11 @@ impl RewindTotals {
     }
 
     fn text(&self) -> String {
+        let to = match &self.snapshot {
+            Some(snapshot) => format!("snapshot {}", snapshot.name),
+            None => self.to.clone(),
+        };
         let RewindTotals {
-            to,
             restored,
             deleted,
             unchanged,
@@ -132,10 +146,22 @@ impl RewindTotals {
         }
     }
 
+    /// The flag that selects the same moment again.
+    fn moment_flag(&self) -> String {
+        match &self.snapshot {
+            Some(snapshot) => format!("--snapshot {}", snapshot.name),
+            None => format!("--to {}", self.to),
+        }
+    }
+
     fn how_to_undo(&self) -> String {
+        let instead = self
+            .snapshot
+            .as_ref()
+            .map_or("", |_| " instead of --snapshot");
         self.undo_to
             .as_ref()
-            .map(|time| format!("to undo this run, repeat the command with --to {time}\n"))
+            .map(|time| format!("to undo this run, repeat the command with --to {time}{instead}\n"))
             .unwrap_or_default()
     }
 }
@@ -153,8 +179,15 @@ pub async fn run(args: RewindArgs, output: Output) -> Result<(), Failure> {
         let instead = format!("write {bucket}/{prefix}/ to rewind only that folder");
         output.hint(&visible(&warning), &visible(&instead));
     }
+    let snapshot = match &args.snapshot {
+        Some(name) => Some(bucket_snapshot::find(&client, bucket, prefix, name).await?),
+        None => None,
+    };
+    if snapshot.as_ref().is_some_and(|snapshot| snapshot.scheduled) {
+        bucket_snapshot::warn_of_schedule(&client, bucket, prefix, output).await?;
+    }
     if !args.dry_run && !args.yes {
-        let mut plan = RewindTotals::new(&args, true);
+        let mut plan = RewindTotals::new(&args, snapshot.as_ref(), true);
         run_steps(&client, &args, &mut plan, output).await?;
         if plan.restored + plan.deleted == 0 {
             return plan.report(output);
@@ -176,7 +209,7 @@ pub async fn run(args: RewindArgs, output: Output) -> Result<(), Failure> {
             .fix("add --dry-run to list the changes, or --yes to make them"));
         }
     }
-    let mut totals = RewindTotals::new(&args, args.dry_run);
+    let mut totals = RewindTotals::new(&args, snapshot.as_ref(), args.dry_run);
     if let Err(failure) = interrupt::until_stopped(
         run_steps(&client, &args, &mut totals, output),
         "repeat the command",
@@ -186,13 +219,23 @@ pub async fn run(args: RewindArgs, output: Output) -> Result<(), Failure> {
         if totals.undo_to.is_none() {
             return Err(failure);
         }
+        if failure.code.as_deref() == Some("NoSuchSnapshot") {
+            return Err(failure.fix(format!(
+                "some keys may have been restored; rewind to another snapshot, without --after\n{}",
+                totals.how_to_undo()
+            )));
+        }
         let after = totals
             .after
             .as_ref()
             .map(|key| format!(" --after {}", shell_quoted(key)))
             .filter(|flag| visible(flag) == *flag)
             .unwrap_or_default();
-        return Err(failure.fix(format!("some keys may have been restored; to resume, repeat the command with --to {}{after}\n{}", totals.to, totals.how_to_undo())));
+        return Err(failure.fix(format!(
+            "some keys may have been restored; to resume, repeat the command with {}{after}\n{}",
+            totals.moment_flag(),
+            totals.how_to_undo()
+        )));
     }
     totals.report(output)
 }
@@ -205,13 +248,11 @@ async fn run_steps(
 ) -> Result<(), Failure> {
     let (bucket, prefix) = args.bucket_and_prefix();
     let call = |totals: &RewindTotals, is_dry_run: bool| {
-        ClientCall::new(Method::POST)
-            .service("minikv")
-            .path("/admin/v1/buckets")
-            .part(bucket)
-            .part("rewind")
-            .query("to", &totals.to)
-            .query("prefix", prefix)
+        let call = match &totals.snapshot {
+            Some(snapshot) => snapshot_call(Method::POST, bucket, snapshot, "rewind"),
+            None => bucket_call(Method::POST, bucket, "rewind").query("to", &totals.to),
+        };
+        call.query("prefix", prefix)
             .query("after", totals.after.as_deref().unwrap_or_default())
             .query("dry_run", &is_dry_run.to_string())
     };

@@ -47,14 +47,12 @@ pub async fn head(
 ) -> Result<(Resolved, HeaderMap), Failure> {
     default_bucket::check_object(command, object)?;
     let name = default_bucket::prefix(client, object).await?;
-    let mut call = ClientCall::new(Method::HEAD)
+    let call = ClientCall::new(Method::HEAD)
         .bucket(&name.bucket)
         .key(&name.key)
         .header("x-amz-checksum-mode", "ENABLED")
-        .header(DETAILS, "1");
-    if let Some(version) = version {
-        call = call.query("versionId", version);
-    }
+        .header(DETAILS, "1")
+        .version(version);
     let failure = match client.send(call).await {
         Ok((headers, _)) => return Ok((name, headers)),
         // The response to a HEAD has no message.

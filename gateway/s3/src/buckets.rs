@@ -14,6 +14,7 @@ use super::error::WireError;
 use super::headers;
 use super::minio;
 use super::objects::{Reply, header};
+use super::snapshot_errors::explain_bucket_deletion;
 use super::tagging;
 use super::xml::Document;
 
@@ -103,8 +104,11 @@ pub async fn delete_bucket(
     call: &S3Call,
     input: DeleteBucketInput,
 ) -> Reply<DeleteBucketOutput> {
-    let deleted = ops::delete_bucket(ctx, &call.caller, &headers::bucket(call, input.bucket)).await;
-    deleted.map_err(|error| minio::explain_not_forced(call, error.into()))?;
+    let bucket = headers::bucket(call, input.bucket);
+    if let Err(error) = ops::delete_bucket(ctx, &call.caller, &bucket).await {
+        let error = explain_bucket_deletion(ctx, call, &bucket, error).await;
+        return Err(minio::explain_not_forced(call, error));
+    }
     Ok(S3Response::new(DeleteBucketOutput::default()))
 }
 

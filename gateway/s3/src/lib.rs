@@ -57,6 +57,7 @@ pub mod request_xml;
 pub mod route;
 mod route_table;
 pub mod service;
+mod snapshot_errors;
 mod sts;
 mod tagging;
 mod unconfigured;

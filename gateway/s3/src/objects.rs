@@ -1,5 +1,6 @@
 //! Object operations.
 
+use futures::{StreamExt, stream};
 use http::header::{CACHE_CONTROL, EXPIRES};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use minikv_model::object::conditions::IfRange;
@@ -27,6 +28,7 @@ use super::labels;
 use super::lock;
 use super::minio;
 use super::reply_body::ReplyBody;
+use super::snapshot_errors::{explain_write, removed_version};
 use super::xml::Document;
 
 pub type Reply<T> = Result<S3Response<T>, WireError>;
@@ -56,7 +58,11 @@ pub async fn put_object(
         ttl: None,
         payload: call.take_payload(),
     };
-    let reply = ops::put_object_with(ctx, &call.caller, request, call.import()).await?;
+    let removed = removed_version(call, &request.bucket, &request.key, None);
+    let reply = match ops::put_object_with(ctx, &call.caller, request, call.import()).await {
+        Ok(reply) => reply,
+        Err(error) => return Err(explain_write(ctx, call, removed, error).await),
+    };
     let mut out = HeaderMap::with_capacity(8);
     header(
         &mut out,
@@ -208,7 +214,16 @@ pub async fn delete_object(
         conditions: conditions::for_delete(call)?,
         bypass_governance: lock::bypass(call)?,
     };
-    let reply = ops::delete_object_with(ctx, &call.caller, request, call.import()).await?;
+    let removed = removed_version(
+        call,
+        &request.bucket,
+        &request.key,
+        request.version.as_deref(),
+    );
+    let reply = match ops::delete_object_with(ctx, &call.caller, request, call.import()).await {
+        Ok(reply) => reply,
+        Err(error) => return Err(explain_write(ctx, call, removed, error).await),
+    };
     let mut out = HeaderMap::with_capacity(4);
     if reply.marker {
         header(&mut out, "x-amz-delete-marker", "true");
@@ -222,6 +237,9 @@ pub async fn delete_object(
     }
     Ok(S3Response::with_headers(DeleteObjectOutput::default(), out))
 }
+
+/// How many failed deletes of a request are explained at a time.
+const PARALLEL_EXPLANATIONS: usize = 16;
 
 pub async fn delete_objects(
     ctx: &OpContext,
@@ -244,22 +262,42 @@ pub async fn delete_objects(
     if let keys @ ..=1_000 = request.targets.len() {
         ctx.rates().take_batch(&call.caller, keys).await?;
     }
-    let outcomes = ops::delete_objects(ctx, &call.caller, request).await?;
+    let bucket = request.bucket.clone();
+    let (mut outcomes, mut explanations) = (Vec::new(), Vec::new());
+    for outcome in ops::delete_objects(ctx, &call.caller, request).await? {
+        let ops::DeleteOutcome {
+            key,
+            version,
+            result,
+        } = outcome;
+        let result = result.map_err(|error| {
+            let removed = removed_version(call, &bucket, &key, version.as_deref());
+            explanations.push(explain_write(ctx, call, removed, error));
+            explanations.len() - 1
+        });
+        outcomes.push((key, version, result));
+    }
+    let errors: Vec<_> = stream::iter(explanations)
+        .buffered(PARALLEL_EXPLANATIONS)
+        .collect()
+        .await;
     let mut document = Document::new("DeleteResult");
-    let outcomes = outcomes.into_iter();
-    let deleted = outcomes.map(|outcome| delete_outcome(&mut document, outcome, quiet));
+    let deleted = outcomes.into_iter().map(|(key, version, result)| {
+        let result = result.map_err(|index| errors[index].clone());
+        delete_outcome(&mut document, key, version, result, quiet)
+    });
     call.has_deleted(deleted.collect());
     call.answer_with(document);
     Ok(S3Response::new(DeleteObjectsOutput::default()))
 }
 
-fn delete_outcome(document: &mut Document, outcome: ops::DeleteOutcome, quiet: bool) -> Deletion {
-    let ops::DeleteOutcome {
-        key,
-        version,
-        result,
-    } = outcome;
-    let result = result.map_err(WireError::from);
+fn delete_outcome(
+    document: &mut Document,
+    key: String,
+    version: Option<String>,
+    result: Result<ops::DeleteReply, WireError>,
+    quiet: bool,
+) -> Deletion {
     let deletion = Deletion {
         key: key.clone(),
         version: version.clone(),

@@ -23,6 +23,7 @@ use super::listings::{checksum, naming, prefixes};
 use super::lock;
 use super::objects::{Reply, header, source};
 use super::part_list;
+use super::snapshot_errors::{explain_write, removed_version};
 use super::xml::Document;
 
 /// Adds the headers that report when a lifecycle rule will abort the upload.
@@ -171,7 +172,12 @@ pub async fn complete_multipart_upload(
         customer_key: encryption::customer_key(call)?,
         conditions: conditions::for_write(call)?,
     };
-    let reply = ops::complete_multipart_upload(ctx, &call.caller, request, call.import()).await?;
+    let removed = removed_version(call, &request.bucket, &request.key, None);
+    let reply =
+        match ops::complete_multipart_upload(ctx, &call.caller, request, call.import()).await {
+            Ok(reply) => reply,
+            Err(error) => return Err(explain_write(ctx, call, removed, error).await),
+        };
     let host = call.header("host").unwrap_or("localhost");
     let key = minikv_model::auth::canonical::encode(&input.key, true);
     let location = match call.bucket_in_host {

@@ -2,4 +2,5 @@
 
 pub mod auth;
 pub mod ops;
+pub mod point_in_time;
 pub mod serve;

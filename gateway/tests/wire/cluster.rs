@@ -74,6 +74,7 @@ impl GatewayCluster {
             markers: sum("expired_markers"),
             uploads: sum("aborted_uploads"),
             overtaken: sum("overtaken"),
+            protected: sum("protected"),
             ..LifecycleCounts::default()
         }
     }

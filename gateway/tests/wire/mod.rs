@@ -9,6 +9,7 @@ mod acls;
 mod attributes;
 mod bad_input;
 mod bodies;
+mod bucket_snapshots;
 mod buckets;
 mod checksums;
 mod client;

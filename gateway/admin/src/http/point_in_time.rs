@@ -1,4 +1,4 @@
-//! Browses and restores a bucket at an earlier time.
+//! Browses and restores a bucket at an earlier time, or from a snapshot.
 //!
 //! Always true: the caller needs the same permissions as for the equivalent S3 requests, and each
 //! changed key gets an audit record.
@@ -9,7 +9,8 @@ use axum::response::Response;
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::dates;
 use minikv_service::ops::OpError;
-use minikv_service::ops::point_in_time::{self, PointInTime, RewindAction, RewindChange};
+use minikv_service::ops::bucket_snapshots::SnapshotOpError;
+use minikv_service::ops::point_in_time::{self, PastMoment, PastQuery, RewindAction, RewindChange};
 use minikv_service::tenancy::audit::record::{Parameters, Record, Traffic, cut};
 use minikv_service::tenancy::bucket::BucketRef;
 use schemars::JsonSchema;
@@ -21,7 +22,7 @@ use super::{access, answer, quotas, refusal};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct SnapshotQuery {
+pub struct BrowseQuery {
     /// A time in RFC 3339 format.
     at: String,
     #[serde(default)]
@@ -46,46 +47,104 @@ pub struct RewindQuery {
     dry_run: bool,
 }
 
-fn admit(by: &AdminContext, parts: &Parts, time: &str) -> Result<(Caller, u64), OpError> {
-    let at_ms = dates::parse_rfc3339(time).ok_or_else(|| {
-        OpError::argument("time", "the time must have the form 2026-12-24T10:00:00Z")
-    })?;
-    by.state.operations.rates().take(&by.who.who)?;
-    Ok((
-        by.state
-            .gate
-            .caller(parts, Vec::new(), by.who.who.clone(), access::now()),
-        at_ms,
-    ))
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SnapshotBrowseQuery {
+    /// The snapshot's ID, in case its name is reused. Required with `after`.
+    id: Option<String>,
+    #[serde(default)]
+    prefix: String,
+    /// `after` of the previous response.
+    #[serde(default)]
+    after: String,
+    /// Lists the objects of subfolders too.
+    #[serde(default)]
+    recursive: bool,
 }
 
-fn failed(error: OpError) -> Response {
-    match error {
-        OpError::Argument { message, .. } => {
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SnapshotRewindQuery {
+    /// The snapshot's ID, in case its name is reused. Required with `after`.
+    id: Option<String>,
+    #[serde(default)]
+    prefix: String,
+    /// `after` of the previous response.
+    #[serde(default)]
+    after: String,
+    /// Reports the changes without making them.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+fn parse_time(time: &str) -> Result<PastMoment, OpError> {
+    dates::parse_rfc3339(time)
+        .map(PastMoment::Time)
+        .ok_or_else(|| {
+            OpError::argument("time", "the time must have the form 2026-12-24T10:00:00Z")
+        })
+}
+
+/// Applies the rate limit, and returns the caller for checks of S3 permissions.
+pub(super) fn admit(by: &AdminContext, parts: &Parts) -> Result<Caller, OpError> {
+    by.state.operations.rates().take(&by.who.who)?;
+    Ok(by
+        .state
+        .gate
+        .caller(parts, Vec::new(), by.who.who.clone(), access::now()))
+}
+
+pub(super) fn failed(error: impl Into<SnapshotOpError>) -> Response {
+    match error.into() {
+        SnapshotOpError::Op(OpError::Argument { message, .. }) => {
             refusal(StatusCode::BAD_REQUEST, "InvalidArgument", &message)
         }
-        error => quotas::refused(&error),
+        SnapshotOpError::Op(error) => quotas::refused(&error),
+        error @ SnapshotOpError::NotFound { .. } => {
+            refusal(StatusCode::NOT_FOUND, "NoSuchSnapshot", &error.to_string())
+        }
     }
 }
 
-pub async fn snapshot(
+pub async fn browse(
     by: AdminContext,
     Path(bucket): Path<String>,
-    Query(query): Query<SnapshotQuery>,
+    Query(query): Query<BrowseQuery>,
     parts: Parts,
 ) -> Result<Response, Response> {
-    let (caller, at_ms) = admit(&by, &parts, &query.at).map_err(failed)?;
-    let request = PointInTime {
+    let request = PastQuery {
         bucket: BucketRef::named(bucket),
         prefix: query.prefix,
-        at_ms,
+        at: parse_time(&query.at).map_err(failed)?,
         after: query.after,
     };
-    Ok(answer(
-        &point_in_time::browse_past(&by.state.operations, &caller, &request)
-            .await
-            .map_err(failed)?,
-    ))
+    browse_page(by, parts, request, false).await
+}
+
+pub async fn browse_snapshot(
+    by: AdminContext,
+    Path((bucket, name)): Path<(String, String)>,
+    Query(query): Query<SnapshotBrowseQuery>,
+    parts: Parts,
+) -> Result<Response, Response> {
+    let request = PastQuery {
+        bucket: BucketRef::named(bucket),
+        prefix: query.prefix,
+        at: PastMoment::Snapshot { name, id: query.id },
+        after: query.after,
+    };
+    browse_page(by, parts, request, query.recursive).await
+}
+
+async fn browse_page(
+    by: AdminContext,
+    parts: Parts,
+    request: PastQuery,
+    is_recursive: bool,
+) -> Result<Response, Response> {
+    let caller = admit(&by, &parts).map_err(failed)?;
+    let page = point_in_time::browse_past(&by.state.operations, &caller, &request, is_recursive);
+    Ok(answer(&page.await.map_err(failed)?))
 }
 
 pub async fn rewind(
@@ -94,25 +153,52 @@ pub async fn rewind(
     Query(query): Query<RewindQuery>,
     parts: Parts,
 ) -> Result<Response, Response> {
-    let (caller, at_ms) = admit(&by, &parts, &query.to).map_err(failed)?;
-    let request = PointInTime {
+    let request = PastQuery {
         bucket: BucketRef::named(bucket),
         prefix: query.prefix,
-        at_ms,
+        at: parse_time(&query.to).map_err(failed)?,
         after: query.after,
     };
+    rewind_step(by, parts, request, query.dry_run).await
+}
+
+pub async fn rewind_to_snapshot(
+    by: AdminContext,
+    Path((bucket, name)): Path<(String, String)>,
+    Query(query): Query<SnapshotRewindQuery>,
+    parts: Parts,
+) -> Result<Response, Response> {
+    let request = PastQuery {
+        bucket: BucketRef::named(bucket),
+        prefix: query.prefix,
+        at: PastMoment::Snapshot { name, id: query.id },
+        after: query.after,
+    };
+    rewind_step(by, parts, request, query.dry_run).await
+}
+
+async fn rewind_step(
+    by: AdminContext,
+    parts: Parts,
+    request: PastQuery,
+    is_dry_run: bool,
+) -> Result<Response, Response> {
+    let caller = admit(&by, &parts).map_err(failed)?;
     // A task, so that a client cannot avoid the audit records by disconnecting.
     let step = tokio::spawn(async move {
         let mut step =
-            point_in_time::rewind(&by.state.operations, &caller, &request, query.dry_run).await?;
-        if !query.dry_run {
+            point_in_time::rewind(&by.state.operations, &caller, &request, is_dry_run).await?;
+        if !is_dry_run {
             record(&by, caller, request.bucket.name, step.changes.clone());
         }
-        step.failure.take().map_or(Ok(step), Err)
+        step.failure
+            .take()
+            .map(SnapshotOpError::Op)
+            .map_or(Ok(step), Err)
     });
     let step = step
         .await
-        .unwrap_or_else(|error| Err(OpError::Unknown(error.to_string())));
+        .unwrap_or_else(|error| Err(OpError::Unknown(error.to_string()).into()));
     Ok(answer(&step.map_err(failed)?))
 }
 

@@ -15,9 +15,10 @@ use minikv_model::auth::action::Action::{
     ManageCluster, ManagePolicies, ManageQuotas, ManageTenants, ManageUsers, ReadAudit, ReadStatus,
     ReadUsage,
 };
-use minikv_service::declared::DeclaredState;
+use minikv_service::declared::{DeclaredSchedule, DeclaredState};
 use minikv_service::ops::Explained;
 use minikv_service::ops::apply::ApplyOptions;
+use minikv_service::ops::bucket_snapshots::{ListedSnapshot, SnapshotList};
 use minikv_service::ops::point_in_time::{PastFolder, RewindStep};
 use minikv_service::ops::replication::ReplicationChange;
 use minikv_service::tenancy::audit::search::{AuditRecords, Search};
@@ -36,10 +37,11 @@ use super::paths::{
     BUCKET_ACCESS, DRIVES, GROUPS, KEYS, OPENAPI, POLICIES, SESSIONS, TENANTS, USERS,
 };
 use super::{
-    HttpState, answer, audit, backup_history, backup_record, backups, bucket_grants, buckets,
-    clock, cluster, declared, drives, explain, gateways, groups, health, identity, kv, lists,
-    maintenance, metrics, openapi, point_in_time, providers, quotas, rate_limits, rebalance,
-    recover, replication, requests, sites, status, summary, targets, traffic, whoami,
+    HttpState, answer, audit, backup_history, backup_record, backups, bucket_grants,
+    bucket_snapshots, buckets, clock, cluster, declared, drives, explain, gateways, groups, health,
+    identity, kv, lists, maintenance, metrics, openapi, point_in_time, providers, quotas,
+    rate_limits, rebalance, recover, replication, requests, sites, standby_record, standbys,
+    status, summary, targets, traffic, whoami,
 };
 
 /// The processes that serve a route.
@@ -164,6 +166,20 @@ pub static ROUTES: &[Route] = routes! {
         operation("readBackup",
             "Read rows or data from a backup, using `Read` and `Answer` from backup.proto")
             .place::<u64>("backup").text(BYTES).takes_bytes().or(&[404, 409, 500]);
+    POST backups::COMPARE_ROUTE => backups::compare, Root, Nodes,
+        operation("compareBackup",
+            "Read the rows that a standby lacks, using `Compare` and `Difference` from standby.proto")
+            .text(BYTES).takes_bytes().or(&[400, 409, 500]);
+
+    GET standbys::ROUTE => standbys::list, Policy(ReadStatus), All,
+        operation("standbys", "Get the lag of each standby").answers::<standby_record::StandbyList>();
+    POST standbys::ROUTE => standbys::report, Root, Nodes,
+        operation("reportStandby", "Record a standby's lag, and check or advance its counter")
+            .body::<standby_record::StandbyReport>().answers::<standby_record::StandbyCounter>()
+            .or(&[409]);
+    DELETE "/admin/v1/standbys/{standby}" => standbys::forget, Root, Nodes,
+        operation("forgetStandby", "Stop monitoring a standby until it reports again")
+            .place::<String>("standby").done(&[204]).or(&[404, 409]);
 
     GET "/admin/v1/cluster" => cluster::status, Policy(ReadStatus), All,
         operation("cluster", "Get the status of nodes and groups")
@@ -295,12 +311,38 @@ pub static ROUTES: &[Route] = routes! {
     DELETE "/admin/v1/buckets/{bucket}/replication" => replication::remove, AnyKey, All,
         operation("removeReplication", "Remove a bucket's replication rules for one destination")
             .query::<replication::RuleQuery>().answers::<ReplicationChange>().or(&[404, 409]);
-    GET "/admin/v1/buckets/{bucket}/snapshot" => point_in_time::snapshot, AnyKey, All,
+    GET "/admin/v1/buckets/{bucket}/snapshot" => point_in_time::browse, AnyKey, All,
         operation("bucketSnapshot", "List a folder as it was at an earlier time")
-            .query::<point_in_time::SnapshotQuery>().answers::<PastFolder>().or(&[404, 409]);
+            .query::<point_in_time::BrowseQuery>().answers::<PastFolder>().or(&[404, 409]);
     POST "/admin/v1/buckets/{bucket}/rewind" => point_in_time::rewind, AnyKey, All,
         operation("rewindBucket", "Restore up to 1,000 keys to their state at an earlier time")
             .query::<point_in_time::RewindQuery>().answers::<RewindStep>().or(&[404, 409]);
+
+    // These check S3 permissions too. The POST comes first, because `AnyKey` covers every method.
+    POST "/admin/v1/buckets/{bucket}/snapshots" => bucket_snapshots::create, Policy(ManagePolicies), All,
+        operation("takeSnapshot", "Create a snapshot of a bucket, named after the time")
+            .answers::<ListedSnapshot>().or(&[404, 409]);
+    GET "/admin/v1/buckets/{bucket}/snapshots" => bucket_snapshots::list, AnyKey, All,
+        operation("listSnapshots", "Get a bucket's snapshots and their schedule")
+            .query::<bucket_snapshots::SnapshotListQuery>().answers::<SnapshotList>().or(&[404, 409]);
+    PUT "/admin/v1/buckets/{bucket}/snapshots/{snapshot}" => bucket_snapshots::create, Policy(ManagePolicies), All,
+        operation("createSnapshot", "Create a snapshot of a bucket")
+            .answers::<ListedSnapshot>().or(&[404, 409]);
+    DELETE "/admin/v1/buckets/{bucket}/snapshots/{snapshot}" => bucket_snapshots::delete, Policy(ManagePolicies), All,
+        operation("deleteSnapshot", "Delete a snapshot, which ends the protection of its versions")
+            .done(&[204]).or(&[404, 409]);
+    GET "/admin/v1/buckets/{bucket}/snapshots/{snapshot}/objects" => point_in_time::browse_snapshot, AnyKey, All,
+        operation("browseSnapshot", "List a folder of a snapshot")
+            .query::<point_in_time::SnapshotBrowseQuery>().answers::<PastFolder>().or(&[404, 409]);
+    POST "/admin/v1/buckets/{bucket}/snapshots/{snapshot}/rewind" => point_in_time::rewind_to_snapshot, AnyKey, All,
+        operation("rewindToSnapshot", "Restore up to 1,000 keys to their state in a snapshot")
+            .query::<point_in_time::SnapshotRewindQuery>().answers::<RewindStep>().or(&[404, 409]);
+    PUT "/admin/v1/buckets/{bucket}/snapshot-schedule" => bucket_snapshots::schedule, Policy(ManagePolicies), All,
+        operation("scheduleSnapshots", "Take snapshots of a bucket regularly, and delete the oldest")
+            .query::<DeclaredSchedule>().needs(&["every", "keep"]).answers::<DeclaredSchedule>().or(&[404, 409]);
+    DELETE "/admin/v1/buckets/{bucket}/snapshot-schedule" => bucket_snapshots::unschedule, Policy(ManagePolicies), All,
+        operation("unscheduleSnapshots", "Remove a bucket's schedule, and keep its snapshots")
+            .answers::<DeclaredSchedule>().or(&[404, 409]);
 
     // Defining a target or a site makes the server connect to an address.
     GET "/admin/v1/targets" => targets::list, Root, All,

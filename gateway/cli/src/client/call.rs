@@ -85,6 +85,14 @@ impl ClientCall {
         self
     }
 
+    /// Addresses this version of the object, if given.
+    pub(crate) fn version(self, id: Option<&str>) -> ClientCall {
+        match id {
+            Some(id) => self.query("versionId", id),
+            None => self,
+        }
+    }
+
     pub fn header(mut self, name: &'static str, value: impl Into<String>) -> ClientCall {
         self.headers.push((name, value.into()));
         self

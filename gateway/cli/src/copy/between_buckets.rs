@@ -50,10 +50,11 @@ impl CopyContext<'_> {
     pub async fn copy_object(
         &self,
         from: ObjectPath<'_>,
+        version: Option<&str>,
         to: ObjectPath<'_>,
     ) -> Result<u64, Failure> {
         let path = format!("s3://{}/{}", from.0, from.1);
-        let (_, source) = stat::head(self.client, "cp", &path, None).await?;
+        let (_, source) = stat::head(self.client, "cp", &path, version).await?;
         let text = |name: &str| source.get(name).and_then(|value| value.to_str().ok());
         let size = text("content-length").and_then(|size| size.parse::<u64>().ok());
         let (size, etag) = size.zip(text("etag")).ok_or_else(|| {
@@ -61,8 +62,11 @@ impl CopyContext<'_> {
         })?;
         let mut headers = self.encryption(&source, to.0).await?;
         let with_source = |put: ClientCall| {
-            put.header("x-amz-copy-source", call(Method::GET, from).uri())
-                .header("x-amz-copy-source-if-match", etag)
+            put.header(
+                "x-amz-copy-source",
+                call(Method::GET, from).version(version).uri(),
+            )
+            .header("x-amz-copy-source-if-match", etag)
         };
         if size <= MAX_BODY {
             let copy = with_source(call(Method::PUT, to)).copied(headers);
@@ -73,7 +77,7 @@ impl CopyContext<'_> {
         headers.extend(metadata(&source));
         let checksum = Some((Algorithm::Crc64Nvme, None));
         let mut create = RemoteUpload::begin::<ClientCall>(to.0, to.1, checksum).copied(headers);
-        if let Some(tags) = self.tags(from).await? {
+        if let Some(tags) = self.tags(from, version).await? {
             create = create.header("x-amz-tagging", tags);
         }
         let upload = self.uploads.begin(to.0, to.1, create).await?;
@@ -152,8 +156,14 @@ impl CopyContext<'_> {
     }
 
     /// The value of `x-amz-tagging`, if the object has tags.
-    async fn tags(&self, object: ObjectPath<'_>) -> Result<Option<String>, Failure> {
-        let request = call(Method::GET, object).query("tagging", "");
+    async fn tags(
+        &self,
+        object: ObjectPath<'_>,
+        version: Option<&str>,
+    ) -> Result<Option<String>, Failure> {
+        let request = call(Method::GET, object)
+            .query("tagging", "")
+            .version(version);
         let tagging = self.client.send_xml(request).await?;
         let pairs: Vec<String> = tagging
             .all("TagSet")

@@ -5,6 +5,7 @@
 //! * a file that cannot be copied is named and makes the command fail, but does not stop the others.
 
 mod between_buckets;
+mod from_snapshot;
 mod location;
 mod transfer;
 
@@ -14,6 +15,7 @@ use std::rc::Rc;
 
 use between_buckets::CopyContext;
 use clap::Args;
+use from_snapshot::SnapshotSource;
 use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 use indicatif::ProgressBar;
 use location::CopyLocation::{self, Local, Remote};
@@ -53,6 +55,9 @@ pub struct CopyArgs {
     /// Copy folders with all their contents
     #[arg(short, long)]
     recursive: bool,
+    /// Copy from this snapshot of the source bucket
+    #[arg(long, value_name = "NAME")]
+    snapshot: Option<String>,
     /// Number of files to copy at a time
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=128))]
     parallel: u16,
@@ -90,8 +95,15 @@ async fn copy_all(
     output: Output,
 ) -> Result<(), Failure> {
     let (client, bar) = (context.client, context.bar);
+    let snapshot = match args.snapshot.clone() {
+        Some(name) => Some(SnapshotSource {
+            admin: CliClient::admin(args.target.connection()?)?.for_transfers()?,
+            name,
+        }),
+        None => None,
+    };
     let mut results = args
-        .copies(client, bar)
+        .copies(client, snapshot.as_ref(), bar)
         .map(|copy| async move { copy?.run(context).await })
         .buffer_unordered(args.parallel.into());
     let (mut files, mut bytes, mut failed) = (0_u64, 0, 0_u64);
@@ -138,6 +150,7 @@ async fn copy_all(
 fn affects_all(failure: &Failure) -> bool {
     let codes = [
         "NoSuchBucket",
+        "NoSuchSnapshot",
         "InvalidBucketName",
         "InvalidAccessKeyId",
         "SignatureDoesNotMatch",
@@ -162,6 +175,11 @@ impl CopyArgs {
         for source in &self.source {
             match (source, &self.destination) {
                 (Local(_), Local(_)) => return Err(both_local()),
+                (Local(_), _) if self.snapshot.is_some() => {
+                    return invalid(format!(
+                        "--snapshot needs a source in a bucket, not {source}"
+                    ));
+                }
                 _ if !names.insert(source.name()) => {
                     return invalid(format!(
                         "{source} would overwrite another source with the same name"
@@ -177,7 +195,8 @@ impl CopyArgs {
                         "{source} is a folder, so it must be the only source"
                     ));
                 }
-                (Remote { .. }, Remote { .. }) => {
+                // The copies cannot change a snapshot.
+                (Remote { .. }, Remote { .. }) if self.snapshot.is_none() => {
                     let [from, to] =
                         [source, &self.destination].map(|folder| as_folder(&folder.to_string()));
                     if from.starts_with(&to) || to.starts_with(&from) {
@@ -192,11 +211,21 @@ impl CopyArgs {
         Ok(())
     }
 
-    fn copies<'a>(&'a self, client: &'a CliClient, bar: &'a ProgressBar) -> Copies<'a> {
+    fn copies<'a>(
+        &'a self,
+        client: &'a CliClient,
+        snapshot: Option<&'a SnapshotSource>,
+        bar: &'a ProgressBar,
+    ) -> Copies<'a> {
         let all = stream::iter(&self.source).flat_map(move |source| match source {
-            _ if !source.is_folder() => stream::once(self.single(client, source)).boxed_local(),
+            _ if !source.is_folder() => {
+                stream::once(self.single(client, snapshot, source)).boxed_local()
+            }
             Local(directory) => files_in(directory, &self.destination),
-            Remote { bucket, key } => objects_in(client, bucket, key, &self.destination),
+            Remote { bucket, key } => match snapshot {
+                Some(snapshot) => snapshot.folder(bucket, key, &self.destination),
+                None => objects_in(client, bucket, key, &self.destination),
+            },
         });
         all.inspect_ok(|copy| bar.inc_length(copy.size))
             .chunks(LOOKAHEAD)
@@ -204,7 +233,20 @@ impl CopyArgs {
             .boxed_local()
     }
 
-    async fn single(&self, client: &CliClient, source: &CopyLocation) -> Result<FileCopy, Failure> {
+    async fn single(
+        &self,
+        client: &CliClient,
+        snapshot: Option<&SnapshotSource>,
+        source: &CopyLocation,
+    ) -> Result<FileCopy, Failure> {
+        let to = if self.source.len() > 1 || self.destination.is_folder() {
+            self.destination.join(&source.name())?
+        } else {
+            self.destination.clone()
+        };
+        if let (Some(snapshot), Remote { bucket, key }) = (snapshot, source) {
+            return snapshot.object(bucket, key, to).await;
+        }
         let path = source.to_string();
         let size = match source {
             Local(file) => size_of(file)?,
@@ -216,13 +258,9 @@ impl CopyArgs {
                     .unwrap_or_default()
             }
         };
-        let to = if self.source.len() > 1 || self.destination.is_folder() {
-            self.destination.join(&source.name())?
-        } else {
-            self.destination.clone()
-        };
         Ok(FileCopy {
             from: source.clone(),
+            version: None,
             to,
             size,
         })
@@ -265,6 +303,7 @@ fn files_in<'a>(directory: &'a Path, destination: &'a CopyLocation) -> Copies<'a
             to: destination.join(name)?,
             size: size_of(&path)?,
             from: Local(path),
+            version: None,
         })
     });
     stream::iter(copies).boxed_local()
@@ -281,6 +320,7 @@ fn objects_in<'a>(
             Ok(FileCopy {
                 to: destination.join(&object.key[prefix.len()..])?,
                 size: object.size,
+                version: None,
                 from: Remote {
                     bucket: bucket.to_owned(),
                     key: object.key,

@@ -16,6 +16,8 @@ use crate::upload::{DEFAULT_TYPE, ObjectUpload};
 
 pub struct FileCopy {
     pub from: CopyLocation,
+    /// The version of `from`, if it is read from a snapshot.
+    pub version: Option<String>,
     pub to: CopyLocation,
     pub size: u64,
 }
@@ -70,6 +72,7 @@ impl FileCopy {
                 let request = ClientCall::new(Method::GET)
                     .bucket(bucket)
                     .key(key)
+                    .version(self.version.as_deref())
                     .header("x-amz-checksum-mode", "ENABLED");
                 let (head, body) = client.open(request).await?.into_parts();
                 get::into_file(client, &head.headers, body, path, bar).await
@@ -90,7 +93,12 @@ impl FileCopy {
                 Remote { bucket, key },
             ) => {
                 let from = (from_bucket.as_str(), from_key.as_str());
-                Box::pin(context.copy_object(from, (bucket.as_str(), key.as_str()))).await
+                Box::pin(context.copy_object(
+                    from,
+                    self.version.as_deref(),
+                    (bucket.as_str(), key.as_str()),
+                ))
+                .await
             }
         }
     }

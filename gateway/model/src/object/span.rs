@@ -36,6 +36,16 @@ pub fn text(span: Duration) -> String {
     format!("{}{unit}", ms / of)
 }
 
+/// Formats the duration in the largest unit that divides it, so that `parse` returns it unchanged.
+pub fn exact_text(span: Duration) -> String {
+    let ms = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+    let mut units = UNITS.iter().rev();
+    let (unit, of) = units
+        .find(|(_, of)| ms.is_multiple_of(*of))
+        .unwrap_or(&UNITS[0]);
+    format!("{}{unit}", ms / of)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

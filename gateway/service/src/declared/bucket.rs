@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{DeclaredQuota, TenantName, values};
+use super::{DeclaredQuota, DeclaredSchedule, TenantName, values};
 use crate::store::{DefaultRetention, Period};
 
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -43,6 +43,9 @@ pub struct DeclaredBucket {
     /// An empty value removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub website: Option<Website>,
+    /// An empty value removes the schedule, and keeps the existing snapshots.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshots: Option<DeclaredSchedule>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -6,6 +6,7 @@
 
 mod bucket;
 pub mod file;
+mod schedule;
 mod values;
 
 pub use bucket::{
@@ -14,6 +15,7 @@ pub use bucket::{
 };
 use minikv_model::auth::policy::Dialect;
 use minikv_model::config::targets::TargetOptions;
+pub use schedule::{DeclaredSchedule, InvalidSchedule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use values::{DeclaredQuota, DeclaredRateLimits, TenantName};

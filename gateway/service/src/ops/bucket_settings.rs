@@ -17,7 +17,7 @@ use minikv_model::object::tags::{TagError, Tags};
 use parking_lot::Mutex;
 
 use crate::ops::authorize::{self, Actions, AuthorizedBucket, damaged_settings};
-use crate::ops::{Missing, OpContext, OpError};
+use crate::ops::{Missing, OpContext, OpError, bucket_snapshots};
 use crate::store::{Bucket, Versioning};
 use crate::tenancy::bucket::BucketRef;
 
@@ -33,7 +33,13 @@ pub async fn put_bucket_versioning(
         let why = "A replication configuration is present on this bucket, so the versioning state cannot be changed.";
         return Err(OpError::Request(why.to_owned()));
     }
-    change(&bucket, |facts| facts.versioning = versioning).await
+    match change(&bucket, |facts| facts.versioning = versioning).await {
+        Err(OpError::Locked) => Err(match bucket_snapshots::obstacle(&bucket).await? {
+            Some(why) => OpError::Request(format!("Versioning cannot be suspended, because {why}")),
+            None => OpError::Unavailable("the bucket's snapshots are changing".to_owned()),
+        }),
+        changed => changed,
+    }
 }
 
 /// The tags of a bucket.

@@ -3,6 +3,7 @@
 //! Always true:
 //! * each version is deleted as by DeleteObjects, so object lock still protects it, and the change feed
 //!   reports it;
+//! * nothing is deleted from a bucket that has snapshots or a schedule for them;
 //! * a key's newest version is deleted last, so a run that fails uncovers no older version.
 
 use std::time::Duration;
@@ -11,6 +12,7 @@ use futures::future::BoxFuture;
 use minikv_base::env::clock;
 use minikv_model::auth::caller::Caller;
 
+use crate::ops::bucket_snapshots::obstacle_to_deletion;
 use crate::ops::{
     DeleteObjects, DeleteTarget, ListVersions, OpContext, OpError, VersionLine, authorize,
     delete_bucket, delete_objects, list_object_versions,
@@ -45,6 +47,11 @@ pub fn force_delete_bucket<'a>(
             ..ForceDeleteStep::default()
         };
         while began.elapsed() < STEP_TIME {
+            if let Some(why) = obstacle_to_deletion(ctx, caller, bucket).await? {
+                return Err(OpError::Request(format!(
+                    "The bucket was not deleted, because {why}"
+                )));
+            }
             let list = ListVersions {
                 bucket: bucket.clone(),
                 key_marker: step.after.clone(),
@@ -109,7 +116,7 @@ async fn delete_versions(
     for outcome in delete_objects(ctx, caller, request).await? {
         outcome.result.map_err(|error| match error {
             OpError::Locked => OpError::Request(format!(
-                "The bucket was not deleted, because object lock protects a version of {:?}. Other versions may have been deleted",
+                "The bucket was not deleted, because a new snapshot or object lock protects a version of {:?}. Other versions may have been deleted",
                 outcome.key
             )),
             error => error,

@@ -14,6 +14,7 @@ mod bucket_acl;
 mod bucket_logging;
 mod bucket_policy;
 mod bucket_settings;
+pub mod bucket_snapshots;
 mod bucket_website;
 mod complete_multipart_upload;
 #[cfg(test)]

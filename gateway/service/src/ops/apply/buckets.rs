@@ -1,6 +1,7 @@
 //! Plans declared buckets, with the same checks as the S3 operations.
 
-use minikv_cluster::kv::{POLICY_DIALECTS, REPLACES_TAGS, WEBSITES};
+use minikv_cluster::kv::snapshots::SnapshotSchedule;
+use minikv_cluster::kv::{BUCKET_SNAPSHOTS, POLICY_DIALECTS, REPLACES_TAGS, WEBSITES};
 use minikv_model::auth::policy::{Policy, PolicyKind};
 use minikv_model::auth::principal::{account_number, owner_id};
 use minikv_model::object::bucket_settings::BucketSettings;
@@ -14,9 +15,12 @@ use minikv_model::object::{cors, lifecycle};
 use super::diff::AppliedChange;
 use super::export::describe_bucket;
 use super::plan::{Checked, Planner, Step, Write, check_size, damaged, invalid};
-use crate::declared::{DeclaredBucket, DeclaredCorsRule, DeclaredQuota, DeclaredVersioning};
+use crate::declared::{
+    DeclaredBucket, DeclaredCorsRule, DeclaredQuota, DeclaredSchedule, DeclaredVersioning,
+};
 use crate::ops::OpError;
 use crate::ops::bucket_settings::{check_master_key, settings_of};
+use crate::ops::bucket_snapshots::describe_obstacle;
 use crate::ops::bucket_website::check_website;
 use crate::ops::lifecycle::check_rules_size;
 use crate::store::{Bucket, BucketId, Limit, TenantId, Versioning};
@@ -53,17 +57,50 @@ impl Planner<'_> {
         }
         new.settings = check_size(settings.encode())?;
         let limit = wanted.quota.map_or(old_limit, DeclaredQuota::limit);
+        let [old_schedule, schedule] = self.plan_schedule(&old, &new, wanted)?;
         change.compare(
-            &describe_bucket(&old, old_limit)?,
-            &describe_bucket(&new, limit)?,
+            &describe_bucket(&old, old_limit, old_schedule)?,
+            &describe_bucket(&new, limit, schedule)?,
         );
         self.add(Step {
             change,
-            write: Write::Bucket(new.clone()),
+            write: Write::Bucket(new.clone(), (schedule != old_schedule).then_some(schedule)),
             quota: (limit != old_limit).then_some(limit),
         })?;
         self.snapshot.buckets.insert(name, (new, limit));
         Ok(())
+    }
+
+    /// Returns the old and the new snapshot schedule.
+    fn plan_schedule(
+        &mut self,
+        old: &Bucket,
+        new: &Bucket,
+        wanted: &DeclaredBucket,
+    ) -> Checked<[Option<SnapshotSchedule>; 2]> {
+        let stored = self.snapshot.bucket_snapshots.get(&old.name);
+        let is_versioned = new.versioning == Versioning::Enabled;
+        if !is_versioned
+            && old.versioning == Versioning::Enabled
+            && let Some(why) = stored.and_then(|stored| describe_obstacle(&wanted.name, stored))
+        {
+            return Err(invalid(format!(
+                "versioning cannot be suspended, because {why}"
+            )));
+        }
+        let old_schedule = stored.and_then(|stored| stored.schedule);
+        let schedule = match &wanted.snapshots {
+            None => old_schedule,
+            Some(empty) if *empty == DeclaredSchedule::default() => None,
+            Some(schedule) => Some(schedule.stored().map_err(invalid)?),
+        };
+        if schedule.is_some() && schedule != old_schedule {
+            if !is_versioned {
+                return Err(invalid("snapshots require versioning = \"enabled\""));
+            }
+            self.require(BUCKET_SNAPSHOTS);
+        }
+        Ok([old_schedule, schedule])
     }
 
     fn new_bucket(&mut self, name: &str, tenant: TenantId) -> Bucket {

@@ -2,6 +2,7 @@
 //!
 //! The `describe_*` functions for rows leave out the name and tenant, which are in the row's key.
 
+use minikv_cluster::kv::snapshots::SnapshotSchedule;
 use minikv_cluster::kv::{Tenant, TenantRates};
 use minikv_model::object::dates;
 use minikv_model::object::encryption::DefaultMethod;
@@ -75,7 +76,11 @@ pub(super) fn describe_key(row: &rows::Key) -> DeclaredKey {
     }
 }
 
-pub(super) fn describe_bucket(bucket: &Bucket, limit: Limit) -> Checked<DeclaredBucket> {
+pub(super) fn describe_bucket(
+    bucket: &Bucket,
+    limit: Limit,
+    schedule: Option<SnapshotSchedule>,
+) -> Checked<DeclaredBucket> {
     let settings = settings_of(bucket).map_err(damaged)?;
     let tags = settings
         .tags
@@ -101,6 +106,7 @@ pub(super) fn describe_bucket(bucket: &Bucket, limit: Limit) -> Checked<Declared
         }),
         policy: settings.policy,
         website: settings.website,
+        snapshots: schedule.map(Into::into),
         quota: DeclaredQuota::of(limit),
         tags: (!settings.tags.is_empty()).then(|| tags.collect()),
         cors: (!settings.cors.is_empty()).then(|| {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
+use minikv_cluster::kv::snapshots::SnapshotSchedule;
 use minikv_cluster::kv::{
     EXTERNAL_USER_ROWS, EngineError, IdentityRange, IdentityView, Kv, ListWindow,
 };
@@ -87,10 +88,10 @@ impl StateExport {
                 Ok((page, None))
             };
             let (mut page, next) = self.kv.identities(look).await?;
-            for (tenant, bucket, limit) in page.buckets {
+            for (tenant, bucket, limit, schedule) in page.buckets {
                 page.state.buckets.push(DeclaredBucket {
                     tenant,
-                    ..describe_bucket(&bucket, limit)?
+                    ..describe_bucket(&bucket, limit, schedule)?
                 });
             }
             Ok((page.state, next))
@@ -102,7 +103,7 @@ impl StateExport {
 struct ExportPage {
     key_counts: Arc<KeyCounts>,
     state: DeclaredState,
-    buckets: Vec<(TenantName, Bucket, Limit)>,
+    buckets: Vec<(TenantName, Bucket, Limit, Option<SnapshotSchedule>)>,
 }
 
 type NextRow = Result<Option<Bytes>, EngineError>;
@@ -206,7 +207,8 @@ fn buckets(page: &mut ExportPage, view: &IdentityView<'_>, window: &ListWindow) 
     for bucket in found.items {
         let limit = view.limit(AccountId::Bucket(bucket.id))?;
         if let Some(tenant) = tenant_name(view, bucket.tenant)? {
-            page.buckets.push((tenant, bucket, limit));
+            let schedule = view.bucket_snapshots(bucket.id)?.schedule;
+            page.buckets.push((tenant, bucket, limit, schedule));
         }
     }
     Ok(found.next)

@@ -9,7 +9,8 @@
 //! * nothing changes unless the whole document is valid;
 //! * no tenant, policy, group, user, key, bucket or target is deleted;
 //! * a user, key or bucket is created in one entry with its settings, so a crash cannot leave it
-//!   without its restrictions. Only a quota, rate limits and a default retention follow separately.
+//!   without its restrictions. Only a quota, rate limits, a default retention and a snapshot
+//!   schedule follow separately.
 
 mod buckets;
 mod diff;
@@ -23,6 +24,7 @@ mod targets;
 
 pub use diff::{AppliedChange, FieldChange, ItemKind};
 pub use export_pages::{StateExport, export_state};
+use minikv_cluster::kv::snapshots::SnapshotError;
 use minikv_cluster::kv::{IdentityChange, IdentityView, Kv};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::external_name;
@@ -80,8 +82,9 @@ pub async fn apply_state(
     let kv = open(ctx, caller).await?;
     let (mut applied, mut shortest, mut stalled) = (Vec::new(), usize::MAX, 0);
     'planning: while stalled < MAX_STALLED_PLANS {
-        let (steps, version) =
-            Planner::new(ctx, Snapshot::read_declared(kv, state).await?).plan(state)?;
+        let mut stored = Snapshot::read_declared(kv, state).await?;
+        stored.read_bucket_snapshots(kv, state).await?;
+        let (steps, version) = Planner::new(ctx, stored).plan(state)?;
         if options.existing == ExistingItems::Reject
             && let Some(step) = steps.iter().find(|step| !step.change.created)
         {
@@ -174,11 +177,20 @@ async fn run(kv: &Kv, step: &Step) -> Result<bool, KvError> {
             kv.set_tenant_rates(id, *rates).await?;
             Some(AccountId::Tenant(id))
         }
-        Write::Bucket(new) if step.change.created => create_bucket(kv, new).await?,
-        Write::Bucket(new) => update_bucket(kv, new).await?,
+        Write::Bucket(new, _) if step.change.created => create_bucket(kv, new).await?,
+        Write::Bucket(new, _) => update_bucket(kv, new).await?,
     };
     if let (Some(account), Some(limit)) = (account, step.quota) {
         kv.set_limit(account, limit).await?;
+    }
+    if let (Some(AccountId::Bucket(id)), Write::Bucket(_, Some(schedule))) = (account, &step.write)
+    {
+        match kv.set_snapshot_schedule(id, *schedule).await {
+            Ok(()) => {}
+            Err(SnapshotError::Kv(error)) => return Err(error),
+            // The plan ruled out the other errors, so the bucket has changed.
+            Err(_) => return Ok(false),
+        }
     }
     Ok(account.is_some())
 }

@@ -39,6 +39,7 @@ impl Snapshot {
                 tenants: BTreeMap::new(),
                 rates: BTreeMap::new(),
                 buckets: BTreeMap::new(),
+                bucket_snapshots: BTreeMap::new(),
                 rows: BTreeMap::new(),
                 targets: BTreeMap::new(),
                 version: kv.cluster_version(),

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use minikv_cluster::kv::snapshots::SnapshotSchedule;
 use minikv_cluster::kv::{ClusterVersion, TENANT_RATES, Tenant, TenantRates};
 use minikv_model::config::users::is_word;
 use serde::Serialize;
@@ -35,7 +36,8 @@ pub(super) enum Write {
     NewTenant(TenantSettings, TenantRates),
     /// Only the quota and the rate limits change.
     Tenant(TenantId, TenantRates),
-    Bucket(Bucket),
+    /// The bucket, and its new snapshot schedule if that changes.
+    Bucket(Bucket, Option<Option<SnapshotSchedule>>),
     /// The row that was read, and its replacement.
     Target(Option<Bytes>, Definition),
     Row {

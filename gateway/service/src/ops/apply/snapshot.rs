@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use minikv_cluster::kv::snapshots::BucketSnapshots;
 use minikv_cluster::kv::{ClusterVersion, Kv, SharedTable, Tenant, TenantRates};
 use minikv_model::config::users::DEMO_TENANT;
 
+use crate::declared::{DeclaredState, DeclaredVersioning};
 use crate::store::{Bucket, KvError, Limit, TenantId};
 use crate::tenancy::identity::rows;
 use crate::tenancy::tenant::is_system;
@@ -16,6 +18,8 @@ pub(super) struct Snapshot {
     pub rates: BTreeMap<TenantId, TenantRates>,
     /// By directory name.
     pub buckets: BTreeMap<String, (Bucket, Limit)>,
+    /// By directory name, for the buckets whose plans depend on them.
+    pub bucket_snapshots: BTreeMap<String, BucketSnapshots>,
     /// Identity rows, by key.
     pub rows: BTreeMap<Bytes, Bytes>,
     /// The rows of notification targets, by full name.
@@ -63,8 +67,33 @@ impl Snapshot {
             tenants: tenants.collect(),
             rates: kv.tenant_rates().await?,
             buckets: buckets.collect(),
+            bucket_snapshots: BTreeMap::new(),
             rows,
             version: kv.cluster_version(),
         })
+    }
+
+    pub async fn read_bucket_snapshots(
+        &mut self,
+        kv: &Kv,
+        state: &DeclaredState,
+    ) -> Result<(), KvError> {
+        for one in &state.buckets {
+            let suspends = one.versioning == Some(DeclaredVersioning::Suspended);
+            if !suspends && one.snapshots.is_none() {
+                continue;
+            }
+            for name in [one.name.clone(), format!("{}/{}", one.tenant.0, one.name)] {
+                if let Some((bucket, _)) = self.buckets.get(&name) {
+                    let mut stored = kv.bucket_snapshots(bucket.id).await?;
+                    if !suspends {
+                        // Only the schedule matters, and thousands of lists would take much memory.
+                        stored.snapshots = Vec::new();
+                    }
+                    self.bucket_snapshots.insert(name, stored);
+                }
+            }
+        }
+        Ok(())
     }
 }

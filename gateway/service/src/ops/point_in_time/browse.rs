@@ -1,4 +1,4 @@
-//! Lists one level of a bucket as it was at an earlier time.
+//! Lists a bucket as it was at an earlier time or in a snapshot.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -7,10 +7,11 @@ use minikv_base::env::memory;
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::dates;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::{FULL_PAGE, PointInTime, read_page};
+use super::{FULL_PAGE, HistoryCut, PastQuery, read_page};
 use crate::ops::authorize::AuthorizedBucket;
+use crate::ops::bucket_snapshots::SnapshotOpError;
 use crate::ops::list_objects::text;
 use crate::ops::version::listed_record_of;
 use crate::ops::version_name::client_id;
@@ -22,7 +23,7 @@ use crate::tenancy::request_memory::LISTING;
 const PAGE: u32 = 250;
 const MAX_PARALLEL_FOLDERS: u64 = 8;
 
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct PastFolder {
     pub folders: Vec<String>,
     pub objects: Vec<PastObject>,
@@ -31,7 +32,7 @@ pub struct PastFolder {
     pub after: Option<String>,
 }
 
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct PastObject {
     pub key: String,
     pub version_id: String,
@@ -42,18 +43,21 @@ pub struct PastObject {
 pub fn browse_past<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
-    request: &'a PointInTime,
-) -> BoxFuture<'a, Result<PastFolder, OpError>> {
+    request: &'a PastQuery,
+    is_recursive: bool,
+) -> BoxFuture<'a, Result<PastFolder, SnapshotOpError>> {
     Box::pin(async move {
-        let caller = PointInTime::caller(caller);
-        let (_, bucket) = request.open(ctx, &caller, Some("/")).await?;
+        let caller = PastQuery::caller(caller);
+        let delimiter = (!is_recursive).then_some("/");
+        let (_, bucket) = request.open(ctx, &caller, delimiter).await?;
+        let cut = request.cut(&bucket).await?;
         let parallel = (memory::budget() / (128 << 20)).clamp(1, MAX_PARALLEL_FOLDERS);
         let _memory = ctx.reserve_page(&caller, parallel * LISTING).await?;
         let level = ListRequest {
-            delimiter: "/".into(),
-            ..request.listing(PAGE)
+            delimiter: delimiter.unwrap_or_default().into(),
+            ..request.listing(if is_recursive { FULL_PAGE } else { PAGE })
         };
-        let page = read_page(&bucket, level, request.at_ms).await?;
+        let page = read_page(&bucket, level, &cut).await?;
         let mut objects = Vec::new();
         for version in page.keys.iter().filter_map(|history| history.object_then()) {
             objects.push(PastObject {
@@ -66,12 +70,13 @@ pub fn browse_past<'a>(
         let checks: Vec<_> = page
             .folders
             .into_iter()
-            .map(|folder| unless_empty(&bucket, folder, request.at_ms))
+            .map(|folder| unless_empty(&bucket, folder, &cut))
             .collect();
         let folders: Vec<_> = stream::iter(checks)
             .buffered(parallel as usize)
             .try_collect()
             .await?;
+        cut.confirm(&bucket).await?;
         Ok(PastFolder {
             folders: folders.into_iter().flatten().collect(),
             objects,
@@ -84,7 +89,7 @@ pub fn browse_past<'a>(
 async fn unless_empty(
     bucket: &AuthorizedBucket<'_>,
     folder: Bytes,
-    at_ms: u64,
+    cut: &HistoryCut,
 ) -> Result<Option<String>, OpError> {
     for max in [8, FULL_PAGE] {
         let request = ListRequest {
@@ -93,7 +98,7 @@ async fn unless_empty(
             versions: true,
             ..ListRequest::default()
         };
-        let page = read_page(bucket, request, at_ms).await?;
+        let page = read_page(bucket, request, cut).await?;
         if page
             .keys
             .iter()

@@ -1,30 +1,61 @@
-//! A versioned bucket as it was at an earlier time: browsing it (`browse`) and restoring it (`rewind`).
+//! A versioned bucket as it was at an earlier time or in a snapshot: browsing it (`browse`) and restoring
+//! it (`rewind`).
 //!
 //! The state of a key at a time is its newest remaining version that is not newer than that time.
+//!
+//! Always true: a page of a snapshot is used only if the snapshot still exists after it was listed.
 
 mod browse;
 mod rewind;
 
 pub use browse::{PastFolder, PastObject, browse_past};
 use bytes::Bytes;
+use minikv_cluster::kv::snapshots::{SnapshotError, SnapshotView};
 use minikv_model::auth::caller::{CallParams, Caller};
 use minikv_model::auth::permit::Action;
 pub use rewind::{RewindAction, RewindChange, RewindStep, rewind};
 
 use crate::ops::authorize::{self, AuthorizedBucket, ResolvedBucket};
+use crate::ops::bucket_snapshots::{ListedSnapshot, SnapshotOpError};
 use crate::ops::{OpContext, OpError};
 use crate::store::{ListItem, ListRequest, Version};
 use crate::tenancy::bucket::BucketRef;
 
 const FULL_PAGE: u32 = 1_000;
 
-pub struct PointInTime {
+pub struct PastQuery {
     pub bucket: BucketRef,
     pub prefix: String,
-    /// Milliseconds since 1970.
-    pub at_ms: u64,
+    pub at: PastMoment,
     /// `after` of the previous page or step. Empty for the first.
     pub after: String,
+}
+
+pub enum PastMoment {
+    /// Milliseconds since 1970.
+    Time(u64),
+    Snapshot {
+        name: String,
+        /// Required after the first page, because the name may have been reused since.
+        id: Option<String>,
+    },
+}
+
+/// Separates the versions up to a moment from the later ones.
+enum HistoryCut {
+    Time(u64),
+    Snapshot(SnapshotView),
+}
+
+impl HistoryCut {
+    /// Call it after listing. If the snapshot is gone, a key may only seem to be absent from it.
+    async fn confirm(&self, bucket: &AuthorizedBucket<'_>) -> Result<(), SnapshotOpError> {
+        let HistoryCut::Snapshot(view) = self else {
+            return Ok(());
+        };
+        let confirmed = bucket.store().kv().confirm_snapshot(view).await;
+        confirmed.map_err(|error| SnapshotOpError::new(error, &bucket.name, &view.snapshot.name))
+    }
 }
 
 /// A key's newest version, and its version at the chosen time.
@@ -37,9 +68,15 @@ struct KeyHistory {
 
 impl KeyHistory {
     /// Versions arrive newest first.
-    fn add(&mut self, version: Box<Version>, at_ms: u64) {
-        self.has_gap |= version.is_null && version.modified_ms > at_ms;
-        if self.then.is_none() && version.modified_ms <= at_ms {
+    fn add(&mut self, version: Box<Version>, cut: &HistoryCut) {
+        let is_included = match cut {
+            HistoryCut::Time(at_ms) => {
+                self.has_gap |= version.is_null && version.modified_ms > *at_ms;
+                version.modified_ms <= *at_ms
+            }
+            HistoryCut::Snapshot(view) => view.includes(&version),
+        };
+        if self.then.is_none() && is_included {
             self.then = Some(version);
         }
     }
@@ -59,7 +96,7 @@ struct HistoryPage {
     after: Option<Bytes>,
 }
 
-impl PointInTime {
+impl PastQuery {
     /// Policies see the parameters of the equivalent S3 requests, not those of the admin API.
     fn caller(caller: &Caller) -> Caller {
         caller.saying(CallParams::default())
@@ -84,6 +121,27 @@ impl PointInTime {
         Ok((bucket, listing))
     }
 
+    async fn cut(&self, bucket: &AuthorizedBucket<'_>) -> Result<HistoryCut, SnapshotOpError> {
+        let (name, id) = match &self.at {
+            PastMoment::Time(at_ms) => return Ok(HistoryCut::Time(*at_ms)),
+            PastMoment::Snapshot { id: None, .. } if !self.after.is_empty() => {
+                return Err(OpError::argument("id", "`after` requires the snapshot's `id`").into());
+            }
+            PastMoment::Snapshot { name, id } => (name, id.as_ref()),
+        };
+        let failed = |error| SnapshotOpError::new(error, &bucket.name, name);
+        let view = bucket
+            .store()
+            .kv()
+            .open_snapshot(bucket.id, name)
+            .await
+            .map_err(failed)?;
+        if id.is_some_and(|id| *id != ListedSnapshot::from(&view.snapshot).id) {
+            return Err(failed(SnapshotError::NotFound));
+        }
+        Ok(HistoryCut::Snapshot(view))
+    }
+
     fn listing(&self, max: u32) -> ListRequest {
         ListRequest {
             prefix: self.prefix.clone().into(),
@@ -99,7 +157,7 @@ impl PointInTime {
 async fn read_page(
     bucket: &AuthorizedBucket<'_>,
     request: ListRequest,
-    at_ms: u64,
+    cut: &HistoryCut,
 ) -> Result<HistoryPage, OpError> {
     let failed = |error| OpError::kv(error, &bucket.name, "");
     let scanned = bucket
@@ -122,7 +180,7 @@ async fn read_page(
                     then: None,
                     has_gap: false,
                 });
-                history.add(version, at_ms);
+                history.add(version, cut);
                 page.keys.push(history);
             }
         }
@@ -156,7 +214,7 @@ async fn read_page(
                 && version.key == key
             {
                 last_version = Some(version.id);
-                history.add(version, at_ms);
+                history.add(version, cut);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Restores keys to their state at an earlier time, one page per step.
+//! Restores keys to their state at an earlier time or in a snapshot, one page per step.
 //!
 //! Always true:
 //! * a step only adds versions and delete markers, even if versioning is suspended while it runs;
@@ -27,8 +27,9 @@ use minikv_model::object::tags::Tags;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{FULL_PAGE, KeyHistory, PointInTime, read_page};
+use super::{FULL_PAGE, HistoryCut, KeyHistory, PastQuery, read_page};
 use crate::ops::authorize::ResolvedBucket;
+use crate::ops::bucket_snapshots::SnapshotOpError;
 use crate::ops::list_objects::text;
 use crate::ops::new_object::{self, NewObjectSpec};
 use crate::ops::version::{acl_of, record_of, tags_of};
@@ -96,24 +97,28 @@ impl RewindChange {
 pub fn rewind<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
-    request: &'a PointInTime,
+    request: &'a PastQuery,
     is_dry_run: bool,
-) -> BoxFuture<'a, Result<RewindStep, OpError>> {
+) -> BoxFuture<'a, Result<RewindStep, SnapshotOpError>> {
     Box::pin(async move {
-        let caller = PointInTime::caller(caller).writing_by(WriteMethod::Copy);
+        let caller = PastQuery::caller(caller).writing_by(WriteMethod::Copy);
         let (bucket, listing) = request.open(ctx, &caller, None).await?;
         let _memory = ctx.reserve_page(&caller, LISTING).await?;
         let started_ms = ctx.now_ms();
-        let imported_from = if request.at_ms < bucket.created_ms {
-            let start = listing.store().kv().history_start(bucket.id).await;
-            start.map_err(|error| OpError::kv(error, &bucket.name, ""))?
-        } else {
-            None
-        };
-        check(&bucket, imported_from, request.at_ms, started_ms).map_err(OpError::Request)?;
+        let cut = request.cut(&listing).await?;
+        if let HistoryCut::Time(at_ms) = cut {
+            let imported_from = if at_ms < bucket.created_ms {
+                let start = listing.store().kv().history_start(bucket.id).await;
+                start.map_err(|error| OpError::kv(error, &bucket.name, ""))?
+            } else {
+                None
+            };
+            check(&bucket, imported_from, at_ms, started_ms).map_err(OpError::Request)?;
+        }
         // The new versions must be newer than `started_ms`.
         clock::sleep(Duration::from_millis(2)).await;
-        let page = read_page(&listing, request.listing(FULL_PAGE), request.at_ms).await?;
+        let page = read_page(&listing, request.listing(FULL_PAGE), &cut).await?;
+        cut.confirm(&listing).await?;
         let mut step = RewindStep {
             started: dates::rfc3339(started_ms),
             done: page.after.is_none(),
@@ -196,7 +201,7 @@ impl RewindStep {
 struct Rewinder<'a> {
     caller: &'a Caller,
     bucket: ResolvedBucket<'a>,
-    request: &'a PointInTime,
+    request: &'a PastQuery,
     is_dry_run: bool,
 }
 
