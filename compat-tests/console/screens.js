@@ -47,7 +47,7 @@ for (const route of [
   `policies?show=who&resource=${bucket}/${folder}/${object}`,
   `connect?key=${user}`,
   ...["", `?object=${object}`, "?show=deleted", "?show=changes", `?show=rewind&at=${new Date().toISOString()}`].map((query) => inFolder + query),
-  ...["general", "permissions", "lifecycle", "events", "replication", "website"].map((tab) => `buckets/${bucket}/?show=settings&tab=${tab}`),
+  ...["general", "permissions", "lifecycle", "snapshots", "events", "replication", "website"].map((tab) => `buckets/${bucket}/?show=settings&tab=${tab}`),
 ]) {
   await step(page, `${route.replace(/m{3,}/g, "")} and its dialogs fit, and keep the focus`, async () => {
     await page.goto(`${address}/#/${route}`);

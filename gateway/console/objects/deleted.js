@@ -1,11 +1,13 @@
 // The deleted objects of a folder, and the subfolders that contain any. Restoring an object removes the delete markers that hide it.
+// If a snapshot protects one of them, the last version is copied instead.
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { Confirm } from "../lib/dialogs.js";
 import { counted, number, visible } from "../lib/format.js";
 import { link } from "../lib/route.js";
-import { deleteObjects, isConfigured, listVersions } from "../lib/s3.js";
+import { deleteObjects, isConfigured, listVersions, readHead } from "../lib/s3.js";
 import { Empty, tell, useLoad, useUnmountSignal, useWork } from "../lib/ui.js";
+import { copyObject } from "./copy.js";
 import { ListingStatus, useListing } from "./listing.js";
 import { SelectionBar, describeItems, useSelection } from "./selection.js";
 import { EntryTable } from "./table.js";
@@ -81,6 +83,30 @@ async function* deletedObjects(bucket, { key, folder }, signal) {
 }
 
 /**
+ * Returns the errors of the objects that remain deleted.
+ *
+ * @param {string} bucket
+ * @param {{ version: Version, markers: Version[] }[]} objects
+ * @param {AbortSignal} signal
+ */
+async function undelete(bucket, objects, signal) {
+  const markers = objects.flatMap((object) => object.markers);
+  const rejected = [];
+  for (let at = 0; at < markers.length; at += 1000) rejected.push(...(await deleteObjects(bucket, markers.slice(at, at + 1000))));
+  const inSnapshot = new Set(rejected.filter(({ message }) => message.includes("protected by snapshot")).map(({ key }) => key));
+  const errors = rejected.filter(({ key }) => !inSnapshot.has(key));
+  for (const { key, id } of objects.map(({ version }) => version).filter(({ key }) => inSnapshot.has(key))) {
+    signal.throwIfAborted();
+    try {
+      await copyObject({ bucket, key, version: id }, await readHead(bucket, key, id), { bucket, key }, { "if-none-match": "*" }, signal);
+    } catch (error) {
+      errors.push({ key, message: /** @type {Error} */ (error).message });
+    }
+  }
+  return errors;
+}
+
+/**
  * An object that the server rejects does not stop the others.
  *
  * @param {string} bucket
@@ -94,9 +120,7 @@ async function restore(bucket, items, signal, progress) {
   const work = async () => {
     for (const item of queue) {
       for await (const objects of deletedObjects(bucket, item, signal)) {
-        const markers = objects.flatMap((object) => object.markers);
-        const errors = [];
-        for (let at = 0; at < markers.length; at += 1000) errors.push(...(await deleteObjects(bucket, markers.slice(at, at + 1000))));
+        const errors = await undelete(bucket, objects, signal);
         const rejected = new Set(errors.map(({ key }) => key)).size;
         if (rejected > 0) reason ||= `"${errors[0].key}": ${errors[0].message}`;
         failed += rejected;

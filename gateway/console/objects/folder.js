@@ -99,6 +99,7 @@ export function Folder({ bucket, prefix, query, session }) {
             mayWrite && ["Create folder", () => setCreates(true)],
             may("ListBucket") && may("GetObject") && ["Download folder as ZIP", () => downloadItems(bucket, prefix, [{ key: prefix, folder: true }]).catch(tellError)],
             may("ListBucketVersions") && ["Restore to a point in time", () => go(view("rewind"))],
+            may("ListBucketVersions") && ["Snapshots", () => go(link("buckets", `${bucket}/`, { show: "settings", tab: "snapshots" }))],
             may("ListBucket") && ["Watch changes", () => go(view("changes"))],
           ]}
         />

@@ -1,16 +1,18 @@
-// Runs a point-in-time restore, or its preview, as a series of steps on the server.
+// Runs a restore to a point in time or a snapshot, or its preview, as a series of steps on the server.
 //
 // Always true: a restore's position and undo time are in local storage before each step, so it can be resumed or undone after a reload.
 
 import { useRef, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
+import { snapshotUrl } from "../lib/snapshots.js";
 import { tellError, useLoad, useUnloadWarning, useUnmountSignal } from "../lib/ui.js";
 
+/** @typedef {import("../lib/snapshots.js").BucketSnapshot} BucketSnapshot */
 /** @typedef {{ key: string, action: "restore" | "delete" | "skip", size?: number, reason?: string }} Change */
 
 /**
  * @typedef {object} Job
- * @property {string} to
+ * @property {string | BucketSnapshot} to
  * @property {string} [started] restoring to this time undoes the job
  * @property {string} [after]
  * @property {boolean} done
@@ -24,7 +26,7 @@ import { tellError, useLoad, useUnloadWarning, useUnmountSignal } from "../lib/u
 const KEPT_CHANGES = 500;
 
 /**
- * @param {string} to
+ * @param {Job["to"]} to
  * @returns {Job}
  */
 function newJob(to) {
@@ -40,8 +42,9 @@ function newJob(to) {
  */
 async function advance(bucket, prefix, job, isPreview) {
   const options = `${job.after ? path`&after=${job.after}` : ""}${isPreview ? "&dry_run=true" : ""}`;
+  const url = typeof job.to === "string" ? path`/admin/v1/buckets/${bucket}/rewind?to=${job.to}` : snapshotUrl(bucket, job.to, "rewind");
   /** @type {Job} */
-  const step = await ask("POST", path`/admin/v1/buckets/${bucket}/rewind?to=${job.to}&prefix=${prefix}` + options);
+  const step = await ask("POST", url + path`&prefix=${prefix}` + options);
   const changes = [...job.changes, ...step.changes.filter(({ action }) => isPreview || action === "skip")].slice(0, KEPT_CHANGES);
   const next = { ...step, to: job.to, started: job.started ?? step.started, changes };
   for (const count of /** @type {const} */ (["restored", "deleted", "unchanged", "skipped"])) next[count] += job[count];
@@ -53,7 +56,7 @@ async function advance(bucket, prefix, job, isPreview) {
  *
  * @param {string} bucket
  * @param {string} prefix
- * @param {string} to
+ * @param {Job["to"]} to
  */
 export function useRewindPreview(bucket, prefix, to) {
   const [job, setJob] = useState(/** @type {Job | undefined} */ (undefined));
@@ -98,7 +101,7 @@ export function useRewindJob(bucket, prefix, { account, user }) {
     if (left.aborted && !next.done) tellError(`The restore of ${bucket}/${prefix} is not complete. Return to its page to resume it.`);
   };
   /**
-   * @param {string} to
+   * @param {Job["to"]} to
    * @param {AbortSignal} canceled
    */
   const start = async (to, canceled) => {
@@ -106,7 +109,7 @@ export function useRewindJob(bucket, prefix, { account, user }) {
     const { started } = await advance(bucket, prefix, newJob(to), true);
     canceled.throwIfAborted();
     // An undo must also cover an unfinished attempt at the same restore.
-    const earlier = job && !job.done && job.to === to ? job.started : undefined;
+    const earlier = job && !job.done && JSON.stringify(job.to) === JSON.stringify(to) ? job.started : undefined;
     save({ ...newJob(to), started: earlier ?? started });
     run({ ...newJob(to), started: earlier });
   };

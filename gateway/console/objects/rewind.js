@@ -1,4 +1,4 @@
-// The page that browses a folder as it was at a point in time, previews a restore to that time, and runs it.
+// The page that browses a folder as it was at a point in time or in a snapshot, previews a restore, and runs it.
 //
 // Elsewhere: the steps of a restore (`rewind-job`).
 
@@ -10,6 +10,7 @@ import { baseName, bytes, counted, exactTime, localInputTime, number, visible } 
 import { Icon } from "../lib/icons.js";
 import { go, link } from "../lib/route.js";
 import { downloadObject, readVersioning } from "../lib/s3.js";
+import { readSnapshots, snapshotUrl } from "../lib/snapshots.js";
 import { Empty, Failure, LoadStatus, Tabs, Tag, tellError, useLoad, useUnmountSignal } from "../lib/ui.js";
 import { Crumbs } from "./crumbs.js";
 import { useListing } from "./listing.js";
@@ -18,25 +19,36 @@ import { EntryTable } from "./table.js";
 
 /** @typedef {import("../lib/s3.js").Entry} Entry */
 /** @typedef {import("./rewind-job.js").Job} Job */
-/** @typedef {{ bucket: string, prefix: string, at: string }} Target */
+/** @typedef {{ bucket: string, prefix: string, at: Job["to"] }} Target */
 /** @typedef {ReturnType<typeof useRewindJob>} Restore */
 
 const ACTIONS = { restore: ["Restore", "good"], delete: ["Delete", "bad"], skip: ["Skip", "warning"] };
 const PRESETS = { "10 minutes ago": 600, "1 hour ago": 3600, "1 day ago": 86400 };
 
+/** @param {Job["to"]} at */
+function describe(at) {
+  return typeof at === "string" ? exactTime(at) : `snapshot "${at.name}"`;
+}
+
+/** The query of this page. @param {Job["to"]} at */
+function pageQuery(at) {
+  return typeof at === "string" ? { show: "rewind", at } : { show: "rewind", snapshot: at.name };
+}
+
 /** @param {Target} props */
-function Snapshot({ bucket, prefix, at }) {
+function PastFolder({ bucket, prefix, at }) {
+  const url = typeof at === "string" ? path`/admin/v1/buckets/${bucket}/snapshot?at=${at}` : snapshotUrl(bucket, at, "objects");
   const listing = useListing(async (after, signal) => {
-    const page = await ask("GET", path`/admin/v1/buckets/${bucket}/snapshot?at=${at}&prefix=${prefix}` + (after ? path`&after=${after}` : ""), undefined, signal);
+    const page = await ask("GET", url + path`&prefix=${prefix}` + (after ? path`&after=${after}` : ""), undefined, signal);
     const folders = page.folders.map((/** @type {string} */ key) => ({ key, folder: true, size: 0, modified: "" }));
     const objects = page.objects.map((/** @type {any} */ object) => ({ ...object, folder: false, version: object.version_id }));
     return { entries: [...folders, ...objects].filter(({ key }) => key !== prefix), next: page.after };
-  }, [bucket, prefix, at]);
-  const href = (/** @type {Entry} */ { key, folder }) => folder && link("buckets", `${bucket}/${key}`, { show: "rewind", at });
+  }, [url, prefix]);
+  const href = (/** @type {Entry} */ { key, folder }) => folder && link("buckets", `${bucket}/${key}`, pageQuery(at));
   const action = (/** @type {Entry} */ { key, folder, version }) =>
     !folder && html`<button class="quiet" aria-label=${`Download ${visible(baseName(key))}`} onClick=${() => downloadObject(bucket, key, version).catch(tellError)}><${Icon} name="download" /></button>`;
-  return html`<${EntryTable} label=${`Objects as of ${exactTime(at)}`} listing=${listing} prefix=${prefix} href=${href} action=${action}>
-    <${Empty} title="No objects at that time" icon="rewind"><p>The folder was empty, or its versions from that time have been permanently deleted.</p><//>
+  return html`<${EntryTable} label=${`Objects as of ${describe(at)}`} listing=${listing} prefix=${prefix} href=${href} action=${action}>
+    <${Empty} title="No objects at that time" icon="rewind"><p>The folder was empty${typeof at === "string" && ", or its versions from that time have been permanently deleted"}.</p><//>
   <//>`;
 }
 
@@ -62,9 +74,10 @@ function ChangeTable({ changes, total, prefix }) {
 /** @param {Target & { preview: Job, start: Restore["start"], close: () => void }} props */
 function Confirmation({ bucket, prefix, at, preview, start, close }) {
   const closed = useUnmountSignal();
-  return html`<${Confirm} title=${`Restore ${bucket}/${prefix} to ${exactTime(at)}?`} action="Restore" safe close=${close} work=${() => start(at, closed)}>
+  return html`<${Confirm} title=${`Restore ${bucket}/${prefix} to ${describe(at)}?`} action="Restore" safe close=${close} work=${() => start(at, closed)}>
     <p>This restores ${counted(preview.restored, "object")} and deletes ${counted(preview.deleted, "object")}${!preview.done && ", and others that have not been compared yet"}. Changes made since the preview are reverted too.</p>
     <p>It only adds versions and delete markers, so you can undo it. Stop applications that write to this folder first.</p>
+    ${typeof at !== "string" && at.scheduled && html`<p>Turn off the snapshot schedule too, or it may delete this snapshot during the restore.</p>`}
   <//>`;
 }
 
@@ -77,7 +90,7 @@ function ChangePreview({ start, ...target }) {
   if (done && restored + deleted + skipped === 0) return html`<${Empty} title="Nothing to restore" icon="check"><p>The folder already has the contents that it had at that time.</p><//>`;
   return html`<div class="tools spread">
       <p role="status">${!done && "Still comparing: "}${number(restored)} to restore, ${number(deleted)} to delete, ${number(unchanged)} unchanged${skipped > 0 && `, ${number(skipped)} cannot be restored`}</p>
-      ${start && html`<button class="button primary" onClick=${() => setConfirms(true)}><${Icon} name="rewind" />Restore to this time</button>`}
+      ${start && html`<button class="button primary" onClick=${() => setConfirms(true)}><${Icon} name="rewind" />Restore to this ${typeof target.at === "string" ? "time" : "snapshot"}</button>`}
     </div>
     <${ChangeTable} changes=${changes} total=${restored + deleted + skipped} prefix=${target.prefix} />
     ${confirms && html`<${Confirmation} ...${target} preview=${preview.data} start=${start} close=${() => setConfirms(false)} />`}`;
@@ -90,7 +103,7 @@ function JobStatus({ restore, job, prefix, undo }) {
   return html`<section class="card" aria-label="Last restore">
     <h2>Restore ${state}</h2>
     <p role="status">${number(job.restored)} restored, ${number(job.deleted)} deleted, ${number(job.unchanged)} unchanged${job.skipped > 0 && `, ${number(job.skipped)} skipped`}</p>
-    <p class="soft">Point in time: ${exactTime(job.to)}. ${job.started && `Started: ${exactTime(job.started)}.`} ${isRunning && "Leaving this page pauses the restore."}</p>
+    <p class="soft">Point in time: ${describe(job.to)}. ${job.started && `Started: ${exactTime(job.started)}.`} ${isRunning && "Leaving this page pauses the restore."}</p>
     ${error && html`<${Failure} error=${error} />`}
     <${ChangeTable} changes=${job.changes} total=${job.skipped} prefix=${prefix} />
     <div class="actions">
@@ -124,7 +137,9 @@ export function Rewind({ bucket, prefix, query, session }) {
     return { mayWrite: can.includes("s3:PutObject"), isVersioned: !can.includes("s3:GetBucketVersioning") || (await readVersioning(bucket)) === "Enabled" };
   }, [bucket, prefix]);
   const restore = useRewindJob(bucket, prefix, session);
-  const at = localInputTime(query.at ?? "") && query.at;
+  const listed = useLoad(async () => (query.snapshot ? (await readSnapshots(bucket, prefix)).snapshots : undefined), [query.snapshot]);
+  const snapshot = listed.data?.find(({ name }) => name === query.snapshot);
+  const at = snapshot ?? (localInputTime(query.at ?? "") && query.at);
   const tab = query.tab === "changes" ? "changes" : "browse";
   const address = `${bucket}/${prefix}`;
   const view = (/** @type {Record<string, string | undefined>} */ changed) => link("buckets", address, { ...query, ...changed });
@@ -136,19 +151,21 @@ export function Rewind({ bucket, prefix, query, session }) {
         <p>A restore uses the previous versions of objects. <a href=${link("buckets", `${bucket}/`, { show: "settings" })}>Enable versioning</a> to keep them from now on.</p>
       <//>`;
     }
-    return html`<${TimeForm} at=${at} choose=${(/** @type {string} */ chosen) => go(view({ at: chosen }))} />
+    if (query.snapshot && !listed.data) return html`<${LoadStatus} of=${listed} />`;
+    if (query.snapshot && !snapshot) return html`<${Empty} title="Snapshot not found" icon="rewind"><p>It may have been deleted.</p><//>`;
+    return html`${snapshot ? html`<p>Created: ${exactTime(snapshot.created)}</p>` : html`<${TimeForm} at=${at} choose=${(/** @type {string} */ chosen) => go(view({ at: chosen }))} />`}
       ${at && html`<${Tabs} label="View" tabs=${[["browse", "Browse"], ["changes", "Preview and restore"]]} open=${tab} choose=${(/** @type {string} */ chosen) => go(view({ tab: chosen }))} />`}
-      ${at && tab === "browse" && html`<${Snapshot} ...${target} />`}
-      ${at && tab === "changes" && html`<${ChangePreview} key=${at} ...${target} start=${access.data.mayWrite && restore.start} />`}`;
+      ${at && tab === "browse" && html`<${PastFolder} ...${target} />`}
+      ${at && tab === "changes" && html`<${ChangePreview} key=${snapshot?.id ?? at} ...${target} start=${access.data.mayWrite && restore.start} />`}`;
   };
   return html`<header class="head">
-      <${Crumbs} bucket=${bucket} prefix=${prefix} query=${{ show: "rewind", at }} />
+      <${Crumbs} bucket=${bucket} prefix=${prefix} query=${pageQuery(at)} />
       <a class="button" href=${link("buckets", address)}><${Icon} name="back" />Current objects</a>
     </header>
-    ${restore.job && html`<${JobStatus} restore=${restore} job=${restore.job} prefix=${prefix} undo=${view({ at: restore.job.started, tab: "changes" })} />`}
+    ${restore.job && html`<${JobStatus} restore=${restore} job=${restore.job} prefix=${prefix} undo=${view({ at: restore.job.started, snapshot: undefined, tab: "changes" })} />`}
     ${!restore.isRunning &&
     html`<section>
-      <h2>Restore to a point in time</h2>
+      <h2>${query.snapshot ? `Snapshot "${visible(query.snapshot)}"` : "Restore to a point in time"}</h2>
       <p class="soft">Browse this folder as it was, see what would change, and restore it.</p>
       ${body()}
     </section>`}`;

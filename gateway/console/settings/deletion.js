@@ -6,6 +6,7 @@ import { counted } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { go, link } from "../lib/route.js";
 import { deleteBucket, deleteObjects, listVersions } from "../lib/s3.js";
+import { readSnapshots } from "../lib/snapshots.js";
 import { tell, useUnmountSignal } from "../lib/ui.js";
 import { Card } from "./card.js";
 
@@ -15,6 +16,8 @@ function Remove({ bucket, close }) {
   const closed = useUnmountSignal();
   const work = async () => {
     for (let removed = 0; ; ) {
+      const { snapshots, schedule } = await readSnapshots(bucket);
+      if (snapshots.length > 0 || schedule) throw new Error("The bucket has snapshots or a snapshot schedule. Remove them on the Snapshots tab first.");
       const { versions } = await listVersions(bucket, { prefix: "" });
       if (closed.aborted) throw new Error(`Stopped after deleting ${counted(removed, "version")}.`);
       if (versions.length === 0) break;

@@ -14,6 +14,7 @@ import { NotificationsCard } from "./notifications.js";
 import { ObjectLockCard } from "./object-lock.js";
 import { PolicyCard } from "./policy.js";
 import { ReplicationCard } from "./replication.js";
+import { SnapshotCards } from "./snapshots.js";
 import { CompressionCard, QuotaCard } from "./storage.js";
 import { TagsCard } from "./tags.js";
 import { VersioningCard } from "./versioning.js";
@@ -40,6 +41,7 @@ const TABS = [
   },
   { name: "permissions", label: "Permissions", cards: [[PolicyCard, "s3:GetBucketPolicy", "s3:ListBucket"], [CorsCard, "s3:GetBucketCORS"]] },
   { name: "lifecycle", label: "Lifecycle", cards: [[LifecycleCard, "s3:GetLifecycleConfiguration"]] },
+  { name: "snapshots", label: "Snapshots", cards: [[SnapshotCards, "s3:ListBucketVersions"]] },
   { name: "events", label: "Events", cards: [[NotificationsCard, "s3:GetBucketNotification"], [LoggingCard, "s3:GetBucketLogging"]] },
   { name: "replication", label: "Replication", cards: [[ReplicationCard, "s3:GetReplicationConfiguration"]] },
   { name: "website", label: "Website", cards: [[WebsiteCard, "s3:GetBucketWebsite"]] },
