@@ -44,7 +44,7 @@ step_lint() {
     compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
   PYTHONPATH='' with_clients mypy --cache-dir /dev/null --strict bench/{,shared/}*.py compat-tests/helm \
-    compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} \
+    compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} compat-tests/storage/snapshots_in_backups.py \
     compat-tests/clients/{,tensorstore/}*.py compat-tests/replication/*.py compat-tests/migration/{object_history,source_changes}.py
   with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
