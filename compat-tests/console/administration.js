@@ -141,6 +141,15 @@ await test("an offline site shows its lag, and the overview reports it and a fai
   await sees('Replication of "photos" to backup/photos is failing');
 });
 
+await test("the overview shows a standby that lags", async () => {
+  await admin("POST", "/admin/v1/standbys", { id: "1", name: "west", counter: 0, advance: false, copy_age_ms: 7_200_000, missing_items: 0 });
+  await visit("tenants");
+  await visit("overview");
+  await sees(/^west is 2h behind$/);
+  await sees("Standby west is 2h behind.");
+  await admin("DELETE", "/admin/v1/standbys/west");
+});
+
 await test("a site and a webhook are deleted after their rules", async () => {
   await visit("replication");
   await press("Delete backup");

@@ -81,7 +81,7 @@ export async function rootClient({ ready, cli }) {
   async function admin(method, path, body) {
     const response = await fetch(ready.http + path, { method, headers, body: JSON.stringify(body) });
     if (!response.ok) assert.fail(`${method} ${path}: ${await response.text()}`);
-    return response.json();
+    return response.status === 204 ? undefined : response.json();
   }
 
   /** `target` is BUCKET[/KEY][?QUERY]. A write must succeed; the caller checks the status of a read. */

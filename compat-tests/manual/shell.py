@@ -82,6 +82,8 @@ class Machine:
             for command in filter(None, text.replace("\\\n", "").splitlines()):
                 if re.match(r"(\w+=\S+ )*minikv (server|dev-cluster)\b", command):
                     self.start(command, wait)
+                elif command.startswith("minikv restore --follow"):
+                    self.start(command, wait=False)
                 else:
                     output += self.run(command.removeprefix("sudo "))
         return output

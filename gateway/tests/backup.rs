@@ -23,7 +23,7 @@ fn value(fill: u8, len: usize) -> Vec<u8> {
     (0..len).map(|at| fill ^ (at % 251) as u8).collect()
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
     let all = fs::read_dir(dir).unwrap().map(|one| one.unwrap().path());
     let below = |path: PathBuf| {
         if path.is_dir() {

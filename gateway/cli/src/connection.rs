@@ -82,6 +82,14 @@ impl ConnectionArgs {
         self.profile.as_deref().or(variable)
     }
 
+    /// Whether a flag, profile or variable selects the server, rather than the data directory.
+    pub(crate) fn names_address(&self, environment: &Environment) -> bool {
+        let is_set = |source: AddressSource<'_>| source.s3.is_some() || source.http.is_some();
+        is_set(self.addresses())
+            || self.profile_name(environment).is_some()
+            || (self.data_dir.is_none() && is_set(addresses_in(environment, Prefer::Environment)))
+    }
+
     pub(crate) fn addresses(&self) -> AddressSource<'_> {
         AddressSource {
             s3: self.endpoint.as_deref(),
@@ -161,6 +169,7 @@ impl ServerConnection {
         })?;
         let names_port = args.endpoint.is_some() || args.http_endpoint.is_some();
         if args.data_dir.is_some() && file.is_none() && !names_port {
+            crate::standby::local::refuse(&data_dir)?;
             return Err(no_server_in(&data_dir));
         }
         let variables = addresses_in(environment, prefer);
@@ -205,6 +214,28 @@ impl ServerConnection {
             region: file
                 .and_then(|file| file.region)
                 .unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+        })
+    }
+
+    /// The HTTP port of a standby's primary. The data directory is the standby's, and supplies nothing.
+    pub(crate) fn primary(
+        address: &str,
+        args: &ConnectionArgs,
+    ) -> Result<ServerConnection, Failure> {
+        let (environment, data_dir) = (Environment::of_process(), PathBuf::new());
+        let http: Endpoint = address.parse()?;
+        let bundle = environment.get("AWS_CA_BUNDLE").map(PathBuf::from);
+        Ok(ServerConnection {
+            s3: http.clone(),
+            http,
+            misses_http: false,
+            trust: Trust {
+                ca_cert: args.ca_cert.clone().or(bundle),
+                ..Trust::default()
+            },
+            keys: find_keys(args, &environment, None, Prefer::Environment, &data_dir)?,
+            data_dir,
+            region: DEFAULT_REGION.to_owned(),
         })
     }
 

@@ -32,6 +32,7 @@ enum CredentialsCommand {
 pub fn run(args: &CredentialsArgs, output: Output) -> Result<(), Failure> {
     let CredentialsCommand::Show { data_dir } = &args.what;
     let data_dir = sources::data_dir(data_dir.as_deref(), &Environment::of_process())?;
+    crate::standby::local::refuse(&data_dir)?;
     let data_dir = locate(&data_dir)?;
     let path = credentials::path(&data_dir);
     let file = credentials::read(&data_dir)

@@ -171,6 +171,7 @@ impl KeyringArgs {
             return kms.change(&named.into(), change).await.map_err(failed);
         }
         let path = self.data_dir(environment)?;
+        crate::standby::local::refuse(&path)?;
         let data_dir = DataDir::of_stopped_node(&path, Access::Write).await?;
         let changed = kms
             .change(&keyring::file_in(&data_dir.root, None), change)

@@ -44,6 +44,7 @@ pub struct RecoverArgs {
 
 pub fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     let data_dir = sources::data_dir(args.data_dir.as_deref(), &Environment::of_process())?;
+    crate::standby::local::refuse(&data_dir)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

@@ -245,6 +245,15 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
     let read = move || load(&given, &Environment::of_process());
     let mut loaded = read()?;
     minio::drives::refuse_minio_store(&loaded.config.data_dir)?;
+    // A drive that hangs must not block the start, so drives are checked later.
+    if loaded.config.role == minikv_model::config::ServerRole::Node && !loaded.drives.hold_data_dir
+    {
+        // With this exit code, systemd does not retry.
+        crate::standby::local::refuse(&loaded.config.data_dir).map_err(|failure| Failure {
+            exit: Exit::Config,
+            ..failure
+        })?;
+    }
     let ready = match (command.args.quiet, output.json) {
         (true, _) => Ready::Silent,
         (false, true) => Ready::Json,

@@ -13,15 +13,24 @@ use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::erasure::finding_text;
 use super::exit::{Exit, Failure};
 use super::output::{Output, visible};
+use super::standby::local;
 
 #[derive(Args, Debug)]
-#[command(after_help = "Examples:\n  minikv status\n  minikv status --json | jq .summary")]
+#[command(
+    after_help = "Examples:\n  minikv status\n  minikv status --json | jq .summary\n  # On a standby: the age of its copy, and the last error\n  minikv status --data-dir /srv/minikv"
+)]
 pub struct StatusArgs {
     #[command(flatten)]
     target: ConnectionArgs,
 }
 
 pub async fn run(args: StatusArgs, output: Output) -> Result<(), Failure> {
+    if let Some(status) = local::selected_by(&args.target)? {
+        return output.answer(
+            || local::text(&status),
+            || serde_json::json!({ "standby": local::json(&status) }),
+        );
+    }
     let target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
@@ -75,13 +84,21 @@ fn summary_text(summary: &StoreSummary) -> String {
         ("may fail", &summary.tolerance.text),
         ("backup", &summary.backup.text),
     ];
-    let lines = answers.map(|(name, text)| format!("{name:9} {}\n", visible(text)));
+    let standbys = summary
+        .standbys
+        .iter()
+        .flatten()
+        .map(|one| ("standby", &one.text));
+    let lines = answers
+        .into_iter()
+        .chain(standbys)
+        .map(|(name, text)| format!("{name:9} {}\n", visible(text)));
     let problems = summary
         .health
         .problems
         .iter()
         .map(|problem| finding_text(&problem.finding));
-    lines.into_iter().chain(problems).collect()
+    lines.chain(problems).collect()
 }
 
 fn text(status: &Status, summary: Option<&StoreSummary>) -> String {

@@ -12,6 +12,7 @@ import { Refused, ask } from "./api.js";
  * @property {{ text: string, usable_bytes: number | null, used_bytes: number | null, free_bytes: number | null }} space
  * @property {{ text: string }} tolerance
  * @property {{ text: string }} backup
+ * @property {{ text: string }[] | null} [standbys]
  */
 
 /** @returns {Promise<{ status: any, cluster: Cluster | null }>} */

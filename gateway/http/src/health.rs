@@ -21,7 +21,12 @@ pub const STORE_HEADER: HeaderName = HeaderName::from_static("x-minikv-store");
 
 /// The value of [`STORE_HEADER`]. It is public, so it is only a hash of the cluster's ID.
 pub fn store_tag(node: &Node) -> HeaderValue {
-    let hash = Sha256::digest(node.cluster_id().to_le_bytes());
+    cluster_tag(node.cluster_id())
+}
+
+/// The [`store_tag`] of the store with this cluster ID.
+pub fn cluster_tag(cluster: u128) -> HeaderValue {
+    let hash = Sha256::digest(cluster.to_le_bytes());
     u64::from_le_bytes(std::array::from_fn(|index| hash[index])).into()
 }
 

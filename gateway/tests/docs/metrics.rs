@@ -50,7 +50,11 @@ const NOTES: [(&str, &str); 4] = [
 
 /// Metrics belong to the first topic with a prefix of their name.
 const TOPICS: [Topic; 17] = [
-    ("Store", &["minikv_store_", "minikv_backup_"], &[]),
+    (
+        "Store",
+        &["minikv_store_", "minikv_backup_", "minikv_standby"],
+        &[],
+    ),
     ("Buckets", &["minikv_bucket_"], &[]),
     (
         "S3 requests",

@@ -27,7 +27,7 @@ pub(crate) fn number(table: SharedTable) -> u8 {
     }
 }
 
-/// The table whose only row records the store's backups.
+/// The table whose two rows record the store's backups and standbys.
 pub(crate) const BACKUPS: u8 = 12;
 
 impl Router {

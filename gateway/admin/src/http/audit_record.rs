@@ -36,8 +36,13 @@ pub async fn record(State(state): State<Arc<HttpState>>, request: Request, next:
     let peer = client_address(request.extensions());
     let route = request.extensions().get::<MatchedPath>();
     let action = route.and_then(|route| guard::of_route(&method, route.as_str()));
-    // Record the start of a backup, but not every MiB that is read.
-    let reads_backup = route.is_some_and(|route| route.as_str() == super::backups::READ_ROUTE);
+    // Record the hold of a backup or a standby, but not its reads and reports.
+    let steps = [
+        super::backups::READ_ROUTE,
+        super::backups::COMPARE_ROUTE,
+        super::standbys::ROUTE,
+    ];
+    let reads_backup = route.is_some_and(|route| steps.contains(&route.as_str()));
     let (request, named) = AuditTarget::read(request).await;
     let mut response = next.run(request).await;
     let status = response.status();

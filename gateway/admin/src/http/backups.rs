@@ -1,4 +1,4 @@
-//! `/admin/v1/backups`: a point-in-time snapshot of the whole store, for `minikv backup`.
+//! `/admin/v1/backups`: a point-in-time snapshot of the whole store, for backups and standbys.
 //!
 //! Always true: the responses contain all of the store's secrets, so they are sent only to the root
 //! key, never to a token, and only over a private connection (`access`).
@@ -11,7 +11,9 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use minikv_cluster::kv::KvError;
 use minikv_model::object::etag::hex;
-use minikv_node::backup::messages::{decode_read, encode_answer};
+use minikv_node::backup::messages::{
+    decode_compare, decode_read, encode_answer, encode_difference,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +22,7 @@ use super::{HttpState, answer, refusal};
 
 pub const ROUTE: &str = "/admin/v1/backups";
 pub const READ_ROUTE: &str = "/admin/v1/backups/{backup}/read";
+pub const COMPARE_ROUTE: &str = "/admin/v1/backups/rows/compare";
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct BackupBegun {
@@ -101,6 +104,20 @@ pub async fn read(
             let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
             (kind, encode_answer(&found)).into_response()
         }
+        Err(error) => failed(&error),
+    }
+}
+
+pub async fn compare(State(state): State<Arc<HttpState>>, body: Bytes) -> Response {
+    let Some(request) = decode_compare(body)
+        .ok()
+        .filter(|request| request.method.is_some())
+    else {
+        let why = "the body must be a minikv.standby.Compare message (standby.proto) that specifies a method";
+        return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
+    };
+    match state.probes.node().compare_for_standby(request).await {
+        Ok(found) => encode_difference(&found).into_response(),
         Err(error) => failed(&error),
     }
 }

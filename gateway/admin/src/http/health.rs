@@ -7,7 +7,9 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
-pub use minikv_http::health::{Check, Probes, STORE_HEADER, has_parameter, is_ready, store_tag};
+pub use minikv_http::health::{
+    Check, Probes, STORE_HEADER, cluster_tag, has_parameter, is_ready, store_tag,
+};
 
 use super::HttpState;
 

@@ -15,7 +15,7 @@ const MAX_BUCKETS: usize = 500;
 /// A metric's name, its description, and how to get its value.
 type Gauge<T> = (&'static str, &'static str, fn(&T) -> Option<u64>);
 
-const OF_STORE: [Gauge<StoreSummary>; 15] = [
+const OF_STORE: [Gauge<StoreSummary>; 17] = [
     (
         "store_healthy",
         "1 if minikv status reports no problem",
@@ -91,6 +91,22 @@ const OF_STORE: [Gauge<StoreSummary>; 15] = [
         "1 if the last verification of a destination found damage",
         |store| Some(store.backup.record.as_ref()?.damaged.into()),
     ),
+    (
+        "standbys_lagging",
+        "Standbys that are more than ten minutes behind",
+        |store| {
+            let all = store.standbys.as_ref()?;
+            Some(all.iter().filter(|one| one.lagging).count() as u64)
+        },
+    ),
+    (
+        "standbys_incomplete",
+        "Standbys that lack the data of some objects",
+        |store| {
+            let all = store.standbys.as_ref()?;
+            Some(all.iter().filter(|one| one.missing_items > 0).count() as u64)
+        },
+    ),
 ];
 
 const OF_BUCKET: [Gauge<QuotaAmount>; 2] = [
@@ -150,6 +166,26 @@ pub(super) fn text(summary: Option<&StoreSummary>, buckets: Option<&FirstBuckets
     for (name, help, value) in OF_STORE {
         text += &head(name, help);
         text.extend(sample(name, "", summary.and_then(value)));
+    }
+    let name = "standby_lag_seconds";
+    text += &head(
+        name,
+        "Age of a standby's copy; without standbys, 0 with an empty label",
+    );
+    if let Some(standbys) = summary.and_then(|store| store.standbys.as_ref()) {
+        text.extend(sample(
+            name,
+            "{standby=\"\"}",
+            standbys.is_empty().then_some(0),
+        ));
+        for namesakes in standbys.chunk_by(|a, b| a.name == b.name) {
+            let labels = format!("{{standby=\"{}\"}}", namesakes[0].name);
+            text.extend(sample(
+                name,
+                &labels,
+                namesakes.iter().map(|one| one.lag_seconds).max(),
+            ));
+        }
     }
     let Some(buckets) = buckets else { return text };
     for (name, help, value) in OF_BUCKET {

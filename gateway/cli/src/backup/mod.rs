@@ -22,7 +22,7 @@ mod page;
 mod prune;
 pub mod restore;
 mod schedule;
-mod source;
+pub(crate) mod source;
 mod space;
 mod take;
 mod verify;

@@ -2,13 +2,16 @@
 //!
 //! Always true: after a failure, the directory and the drives are empty again. After a crash, no server will start
 //! on it, and rerunning the command starts over.
+//!
+//! Elsewhere: `--follow`, `--promote` and `--forget` (`standby`).
 
 use std::path::PathBuf;
 use std::pin::pin;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use futures::{StreamExt, TryStreamExt};
 use indicatif::BinaryBytes;
+use minikv_admin::http::backups::BackedUpStore;
 use minikv_model::config::Environment;
 use minikv_model::config::sources;
 use minikv_model::object::encryption::stored_ring::StoredRing;
@@ -23,10 +26,11 @@ use super::bucket::BackupBucketArgs;
 use super::destination::BackupDestination;
 use super::manifest::Manifest;
 use super::page;
-use crate::drive_list;
+use crate::connection::{ConnectionArgs, ServerConnection};
 use crate::exit::{Exit, Failure, chain};
 use crate::interrupt::until_stopped;
 use crate::output::Output;
+use crate::{drive_list, standby};
 
 const START_OVER: &str = "run the same command again to start over";
 const OR_ACCEPT: &str =
@@ -38,6 +42,8 @@ The data directory must be new or empty. The result is a single node with the or
 
 With drives, large objects are packed onto them during the restore, so the data directory may be smaller than the backup. The drives must be empty. Any backup can be restored with or without drives.
 
+A standby is a restore that stays up to date with a running store, its primary. It serves no clients until it is promoted. --follow needs the primary's root key.
+
 Examples:
   minikv restore /mnt/backup --data-dir /srv/minikv
   # Restore the last backup of that day
@@ -45,22 +51,48 @@ Examples:
   minikv restore /mnt/backup --data-dir /ssd/minikv --drives '/mnt/d{1...6}'
   # With drives only
   minikv restore /mnt/backup --data-dir '/mnt/d{1...6}'
-  minikv restore s3://vault/minikv --store-endpoint https://s3.example.org --store-profile vault")]
+  minikv restore s3://vault/minikv --store-endpoint https://s3.example.org --store-profile vault
+  # Run a standby, and take over once the primary and the follower have stopped
+  minikv restore --follow https://primary:9001 --data-dir /srv/minikv
+  minikv restore --promote --data-dir /srv/minikv")]
+#[command(
+    group = ArgGroup::new("action").args(["place", "follow", "promote", "forget"]).required(true),
+    group = ArgGroup::new("standby").args(["follow", "promote", "forget"]).conflicts_with_all(["drives", "BackupBucketArgs"]),
+    mut_arg("data_dir", |flag| flag.help("Data directory to create, update or promote [env: MINIKV_DATA_DIR]").help_heading(None)),
+)]
 pub struct RestoreArgs {
     /// Location of the backups: a directory, or s3://BUCKET/PREFIX
-    place: String,
-    /// Name or name prefix of the backup; defaults to the latest
-    #[arg(long, value_name = "NAME")]
+    #[arg(conflicts_with_all = ["endpoint", "http_endpoint", "access_key", "secret_key", "ca_cert", "profile"])]
+    place: Option<String>,
+    /// Name or name prefix of the backup; defaults to the latest. With --follow, the standby's name; defaults to the host name
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["promote", "forget"])]
     name: Option<String>,
-    /// Data directory to create [env: MINIKV_DATA_DIR]
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
     /// Empty drives for large objects: a comma-separated list of directories or patterns [env: MINIKV_DRIVES]
     #[arg(long, value_name = "DIRS")]
     drives: Option<String>,
     /// Continue if object data is corrupt or missing; reads of the affected objects will fail
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["follow", "forget"])]
     accept_loss: bool,
+    /// Keep the directory up to date as a standby of the store with this HTTP port
+    #[arg(long, help_heading = "Standby", value_name = "URL", conflicts_with_all = ["endpoint", "http_endpoint", "profile"])]
+    follow: Option<String>,
+    /// With --follow, exit after one update
+    #[arg(long, help_heading = "Standby", conflicts_with_all = ["place", "promote", "forget"])]
+    once: bool,
+    /// Turn the standby into a store; fails while the primary responds at its last address, or at --http-endpoint
+    #[arg(long, help_heading = "Standby", conflicts_with_all = ["endpoint", "profile"])]
+    promote: bool,
+    /// With --promote, confirm without a prompt that the primary will stay off
+    #[arg(long, help_heading = "Standby", conflicts_with_all = ["place", "follow", "forget"])]
+    yes: bool,
+    /// For the Helm chart: if the promotion fails, wait for a signal instead of exiting
+    #[arg(long, hide = true, conflicts_with_all = ["place", "follow", "forget"])]
+    wait_on_failure: bool,
+    /// On the primary: stop monitoring a retired standby
+    #[arg(long, help_heading = "Standby", value_name = "NAME")]
+    forget: Option<String>,
+    #[command(flatten)]
+    target: ConnectionArgs,
     #[command(flatten)]
     bucket: BackupBucketArgs,
 }
@@ -90,9 +122,34 @@ impl From<RestoreError> for Failure {
 }
 
 pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
+    let target = &args.target;
+    let dir = sources::data_dir(target.data_dir.as_deref(), &Environment::of_process())?;
+    if let Some(place) = &args.place {
+        standby::local::refuse(&dir)?;
+        from_backup(&args, place, dir, output).await
+    } else if let Some(address) = &args.follow {
+        let primary = ServerConnection::primary(address, target)?;
+        standby::follow::run(&primary, &dir, args.name, args.once, output).await
+    } else if let Some(name) = &args.forget {
+        standby::forget(target, name, output).await
+    } else {
+        match standby::promote::run(target, &dir, args.yes, args.accept_loss, output).await {
+            Err(failure) if args.wait_on_failure => {
+                standby::promote::wait_after(&failure, output).await
+            }
+            result => result,
+        }
+    }
+}
+
+async fn from_backup(
+    args: &RestoreArgs,
+    place: &str,
+    dir: PathBuf,
+    output: Output,
+) -> Result<(), Failure> {
     let environment = Environment::of_process();
-    let dir = sources::data_dir(args.data_dir.as_deref(), &environment)?;
-    let place = BackupDestination::find(&args.place, &args.bucket, &environment)?;
+    let place = BackupDestination::find(place, &args.bucket, &environment)?;
     let backup = Manifest::chosen(&place, args.name.as_deref()).await?;
     let name = &backup.name;
     if backup.lost() > 0 && !args.accept_loss {
@@ -128,16 +185,7 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     if let Some(drives) = &args.drives {
         text.push_str(&format!(" --drives '{drives}'"));
     }
-    if backup.store.keyring.is_none() {
-        text.push_str(
-            " --keyring FILE\nFILE is the store's key ring, which is not included in backups",
-        );
-    }
-    if let Some(kms) = keyring_of(&backup)?.and_then(|ring| ring.kms) {
-        text.push_str(&format!(
-            "\nthe key ring is protected by {kms}, so the server needs the variables of that KMS"
-        ));
-    }
+    text.push_str(&keyring_advice(keyring_of(&backup.store)?.as_ref()));
     if !is_whole {
         text.push_str(
             "\nsome objects cannot be read; run `minikv verify` after the start to list them",
@@ -200,12 +248,8 @@ async fn restore(
     filled
 }
 
-async fn begin(
-    backup: &Manifest,
-    dir: &DataDir,
-    options: NodeOptions,
-) -> Result<Restore, RestoreError> {
-    let groups = backup.store.groups.iter().map(|at| {
+pub(crate) fn groups_of(store: &BackedUpStore) -> Result<Vec<GroupAt>, RestoreError> {
+    let groups = store.groups.iter().map(|at| {
         let digest = unhex::<16>(&at.digest).ok_or(RestoreError::OtherRows(at.group))?;
         Ok(GroupAt {
             group: at.group,
@@ -215,7 +259,15 @@ async fn begin(
             digest: digest.to_vec().into(),
         })
     });
-    let groups = groups.collect::<Result<_, RestoreError>>()?;
+    groups.collect()
+}
+
+async fn begin(
+    backup: &Manifest,
+    dir: &DataDir,
+    options: NodeOptions,
+) -> Result<Restore, RestoreError> {
+    let groups = groups_of(&backup.store)?;
     let version = ClusterVersion(backup.store.cluster_version);
     let mut restore = Restore::begin(dir.env(), options, version, groups).await?;
     if backup.has_pieces() {
@@ -228,14 +280,23 @@ async fn begin(
     Ok(restore)
 }
 
-fn keyring_of(backup: &Manifest) -> Result<Option<StoredRing>, Failure> {
-    let ring = backup.store.keyring.as_deref().map(StoredRing::parse);
+/// Continues the command that starts the restored server.
+pub(crate) fn keyring_advice(ring: Option<&StoredRing>) -> String {
+    match ring.map(|ring| &ring.kms) {
+        None => " --keyring FILE\nFILE is the store's key ring, which is not included in backups or standbys".to_owned(),
+        Some(Some(kms)) => format!("\nthe key ring is protected by {kms}, so the server needs the variables of that KMS"),
+        Some(None) => String::new(),
+    }
+}
+
+fn keyring_of(store: &BackedUpStore) -> Result<Option<StoredRing>, Failure> {
+    let ring = store.keyring.as_deref().map(StoredRing::parse);
     ring.transpose()
         .map_err(|error| Failure::new(Exit::Failure, error.to_string()))
 }
 
 fn write_keyring(backup: &Manifest, dir: &DataDir) -> Result<(), Failure> {
-    if let Some(ring) = keyring_of(backup)? {
+    if let Some(ring) = keyring_of(&backup.store)? {
         keyring::write(&keyring::file_in(&dir.root, None), &ring)
             .map_err(|error| Failure::new(Exit::Failure, error.to_string()))?;
     }

@@ -13,6 +13,7 @@ mod call;
 pub mod endpoint;
 mod error_response;
 pub(crate) mod pages;
+pub(crate) mod presence;
 pub(crate) mod same_store;
 pub mod trust;
 

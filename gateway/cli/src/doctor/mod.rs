@@ -10,6 +10,7 @@ mod drives;
 mod machine;
 mod policies;
 mod server;
+mod standbys;
 
 use clap::Args;
 use minikv_model::config::Environment;
@@ -94,6 +95,9 @@ impl Finding {
 }
 
 async fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, Failure> {
+    if let Some(status) = crate::standby::local::selected_by(&args.target)? {
+        return Ok(standbys::of_directory(&status));
+    }
     let target = match (args.target.connection(), &args.target.data_dir) {
         // No server has started in this directory, but its disk can be checked.
         (Err(failure), Some(dir)) if failure.exit == Exit::Denied => {
@@ -117,6 +121,7 @@ async fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, Failure> {
     findings.extend(cluster::look(&target, &mut of_drives).await);
     findings.extend(of_drives);
     findings.extend(backups::look(&target).await);
+    findings.extend(standbys::look(&args.target).await);
     findings.extend(policies::look(&target).await);
     Ok(findings)
 }

@@ -142,6 +142,7 @@ async fn restore(
 ) -> Result<(), Failure> {
     let environment = Environment::of_process();
     let dir = sources::data_dir(data_dir.as_deref(), &environment)?;
+    crate::standby::local::refuse(&dir)?;
     let Some(listed) = drives.as_deref().or(environment.get("MINIKV_DRIVES")) else {
         let failure = Failure::new(Exit::Usage, "no drives are specified");
         return Err(failure.fix("list the store's drives with --drives DIRS"));

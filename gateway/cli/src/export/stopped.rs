@@ -26,6 +26,7 @@ pub async fn open(
     if let Some(drives) = drives {
         loaded.drives.paths = drive_list::expand(drives)?;
     }
+    crate::standby::local::refuse(&loaded.config.data_dir)?;
     let stopped = offline::serve(&loaded).await.map_err(failure)?;
     if stopped.has_peers {
         output.hint(

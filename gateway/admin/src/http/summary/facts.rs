@@ -20,7 +20,8 @@ use parking_lot::Mutex;
 use crate::http::backup_record::BackupStatus;
 use crate::http::cluster_status::ClusterStatus;
 use crate::http::health::Check;
-use crate::http::{HttpState, backup_history};
+use crate::http::standby_record::StandbyLag;
+use crate::http::{HttpState, backup_history, standbys};
 
 /// How long to wait for the rest, once the nodes have reported.
 const WAIT: Duration = Duration::from_secs(10);
@@ -42,6 +43,7 @@ pub(super) struct StoreFacts {
     /// That of all users, and that of the audit trail.
     pub usage: Option<(Usage, Usage)>,
     pub backup: Option<BackupStatus>,
+    pub standbys: Option<Vec<StandbyLag>>,
     pub targets: Vec<(String, DeliveryStatus, Option<DroppedEvents>)>,
     /// The site, status and number of rejected versions of each replication link.
     pub links: Vec<(String, DeliveryStatus, u64)>,
@@ -98,12 +100,13 @@ impl StoreFacts {
                 let read = has_drives.then(|| node.drives().overview_with(freshness))?;
                 reader.read("the drives", read).await
             };
-            let (overview, conditions, mut erasure, usage, backup, targets, links) = join!(
+            let (overview, conditions, mut erasure, usage, backup, standbys, targets, links) = join!(
                 overview,
                 node.conditions(),
                 erasure,
                 reader.read("the usage", node.store_usage()),
                 reader.read("the backups", backup_history::read(state).boxed()),
+                reader.read("the standbys", standbys::read(state).boxed()),
                 reader.read(
                     "the event targets",
                     deliveries(state.operations.outbound()).boxed()
@@ -129,6 +132,7 @@ impl StoreFacts {
                 erasure,
                 usage,
                 backup,
+                standbys,
                 targets: targets.unwrap_or_default(),
                 links: links.unwrap_or_default(),
                 unread: reader.unread.into_inner(),

@@ -49,7 +49,7 @@ pub struct HealthSummary {
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StoreProblem {
-    /// `cluster`, `drives`, `space`, `events`, `replication` or `backup`.
+    /// `cluster`, `drives`, `space`, `events`, `replication`, `backup` or `standby`.
     pub topic: String,
     #[serde(flatten)]
     pub finding: DriveFinding,
@@ -77,6 +77,7 @@ impl HealthSummary {
         list.space(space);
         list.deliveries();
         list.backup();
+        list.standbys();
         let mut problems = list.problems;
         problems.extend(of_drives.into_iter().map(|finding| StoreProblem {
             topic: "drives".to_owned(),
@@ -426,6 +427,19 @@ impl ProblemList<'_> {
                 format!("replication to \"{site}\" {what}"),
                 "`minikv replication status` shows why",
             );
+        }
+    }
+
+    fn standbys(&mut self) {
+        for standby in self.facts.standbys.iter().flatten() {
+            if let Some(fix) = standby.fix() {
+                self.add(
+                    "standby",
+                    Warning,
+                    format!("standby {}", standby.text),
+                    &fix,
+                );
+            }
         }
     }
 

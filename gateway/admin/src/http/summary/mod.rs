@@ -32,6 +32,7 @@ pub(super) use self::recent::RecentSummary;
 pub use self::space::SpaceSummary;
 pub use self::tolerance::ToleranceSummary;
 use super::backup_record::BackupStatus;
+use super::standby_record::StandbyLag;
 use super::wire::Query;
 use super::{HttpState, answer, refusal};
 
@@ -43,6 +44,7 @@ pub struct StoreSummary {
     pub space: SpaceSummary,
     pub tolerance: ToleranceSummary,
     pub backup: BackupSummary,
+    pub standbys: Option<Vec<StandbyLag>>,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -58,6 +60,7 @@ impl StoreSummary {
             health: HealthSummary::new(facts, &space),
             space,
             tolerance: ToleranceSummary::new(facts),
+            standbys: facts.standbys.clone(),
             backup: BackupSummary {
                 text: facts
                     .backup

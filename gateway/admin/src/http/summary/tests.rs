@@ -41,6 +41,7 @@ fn store(spaces: &[u64], groups: &[&[u64]]) -> StoreFacts {
         projection: Default::default(),
         usage: Some(Default::default()),
         backup: Some(BackupStatus::default()),
+        standbys: Some(Vec::new()),
         targets: Vec::new(),
         links: Vec::new(),
         unread: Vec::new(),

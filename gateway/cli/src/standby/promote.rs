@@ -1,0 +1,157 @@
+//! `minikv restore --promote`: checks that the primary is gone, asks the operator, and turns the standby into a store.
+//!
+//! Always true: the command can be repeated, after a crash and after it has succeeded.
+
+use std::path::Path;
+use std::time::Duration;
+
+use minikv_base::env::Env;
+use minikv_node::drives::KEY_RING_REQUIRED;
+use minikv_node::standby::{PromoteOptions, StandbyError, StandbyStatus, promote};
+use minikv_server::keyring;
+
+use super::{fitted_options, local};
+use crate::backup::restore::keyring_advice;
+use crate::client::presence::{self, Presence};
+use crate::confirm;
+use crate::connection::{ConnectionArgs, ServerConnection};
+use crate::exit::{Exit, Failure, chain};
+use crate::interrupt::until_stopped;
+use crate::output::{Output, note};
+
+/// One failed request does not show that the primary is gone.
+const PROBES: u32 = 3;
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+pub async fn run(
+    target: &ConnectionArgs,
+    dir: &Path,
+    yes: bool,
+    accept_loss: bool,
+    output: Output,
+) -> Result<(), Failure> {
+    let Some(status) = local::read(dir)? else {
+        // A store that a server has created lacks `KEY_RING_REQUIRED`.
+        if !dir.join(KEY_RING_REQUIRED).exists() || !dir.join("identity").exists() {
+            return Err(StandbyError::NotStandby(dir.to_owned()).into());
+        }
+        return output.answer(
+            || format!("{} is already a store; nothing was changed", dir.display()),
+            || serde_json::json!({ "promoted": false }),
+        );
+    };
+    let mut how = PromoteOptions {
+        primary_responds: primary_responds(target, &status, output).await?,
+        accept_loss,
+    };
+    status.check_promotion(how)?;
+    if how.primary_responds {
+        output.hint(
+            "a server still responds at the primary's address, but the follower has rejected it",
+            "stop it, so that no client writes there",
+        );
+    }
+    let ring = keyring::read_stored(&keyring::file_in(&dir.into(), None)).map_err(|error| {
+        Failure::new(Exit::Failure, chain(&error))
+            .fix("replace the file with a copy of the primary's key ring")
+    })?;
+    let old_rings = super::keyring::old_files(dir)
+        .map_err(|cause| Failure::io(format!("cannot list {}", dir.display()), &cause))?;
+    if !yes {
+        ask(&status, output)?;
+        // The prompt may have been open for a long time.
+        how.primary_responds = primary_responds(target, &status, output).await?;
+    }
+    remove_stray_certificate(dir).map_err(|cause| {
+        Failure::io(
+            format!("cannot remove node.pem from {}", dir.display()),
+            &cause,
+        )
+    })?;
+    let status = promote(Env::real(), fitted_options(dir)?, how).await?;
+    let mut text = format!(
+        "promoted the standby; its data is from {}\nstart it: minikv server --data-dir {}{}",
+        local::copy_text(&status),
+        dir.display(),
+        keyring_advice(ring.as_ref())
+    );
+    text.extend(local::missing_data(&status).map(|what| format!("\n{what}")));
+    for file in old_rings {
+        text += &format!(
+            "\nsome objects may need the master keys in {}",
+            file.display()
+        );
+    }
+    let json = || serde_json::json!({ "promoted": true, "copy_time_ms": status.copy_time_ms, "whole": status.missing_items == 0 });
+    output.answer(|| text, json)
+}
+
+/// Version 0.4 with `--advertise-addr` writes a certificate before it rejects a standby's directory.
+/// The promoted store could not start with it.
+fn remove_stray_certificate(dir: &Path) -> std::io::Result<()> {
+    let has = |name| dir.join(name).try_exists();
+    if has("node.pem")? && !has("identity")? && !has("identity.twin")? {
+        std::fs::remove_file(dir.join("node.pem"))?;
+    }
+    Ok(())
+}
+
+/// Keeps a supervisor from repeating a refused promotion, which would succeed at the primary's next outage.
+pub async fn wait_after(failure: &Failure, output: Output) -> Result<(), Failure> {
+    output.warn(failure);
+    until_stopped(
+        std::future::pending(),
+        "repeat the promotion, or follow again",
+    )
+    .await
+}
+
+async fn primary_responds(
+    target: &ConnectionArgs,
+    status: &StandbyStatus,
+    output: Output,
+) -> Result<bool, Failure> {
+    let Some(cluster) = status.cluster else {
+        return Ok(false);
+    };
+    let probe = async |address: &str| {
+        presence::probe(&ServerConnection::primary(address, target)?, cluster).await
+    };
+    let address = target.http_endpoint.as_ref().unwrap_or(&status.primary);
+    // A mistyped address must not hide the primary.
+    if *address != status.primary && probe(&status.primary).await? == Presence::Present {
+        return Ok(true);
+    }
+    let mut attempts = 1;
+    let evidence = loop {
+        match probe(address).await? {
+            Presence::Present | Presence::Unidentified => return Ok(true),
+            Presence::OtherStore => break "another store responds there".to_owned(),
+            Presence::Absent(why) if attempts == PROBES => break why,
+            Presence::Absent(_) => attempts += 1,
+        }
+        tokio::time::sleep(PROBE_INTERVAL).await;
+    };
+    if !output.json {
+        note(format!(
+            "the primary does not respond at {address}: {evidence}"
+        ));
+    }
+    Ok(false)
+}
+
+fn ask(status: &StandbyStatus, output: Output) -> Result<(), Failure> {
+    let loss = format!("changes after {} will be lost", local::copy_text(status));
+    let plan = format!(
+        "{}All {loss}. Every node of the primary must stay off.\n",
+        local::text(status)
+    );
+    if confirm::agrees(output, &plan)? {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Exit::Precondition,
+        format!("the promotion was not confirmed: {loss}"),
+    )
+    .fix("make sure that every node of the primary stays off, and add --yes"))
+}

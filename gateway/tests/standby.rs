@@ -1,0 +1,268 @@
+//! `minikv restore --follow` and `--promote` with real servers.
+//!
+//! Elsewhere: kills, full disks, damage and clusters (`compat-tests/accidents/test_standby.py`).
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::backup::files;
+use crate::process::signed::Key;
+use crate::process::{Server, fails, http, ok};
+
+const PROMOTE: &str = "restore --promote --yes --data-dir copy";
+
+/// A primary in `minikv-data`, and its standby in `copy`.
+struct Sites(TempDir);
+
+impl Sites {
+    fn new() -> Sites {
+        let sites = Sites(tempfile::tempdir().unwrap());
+        fs::write(sites.dir().join("in"), "hello").unwrap();
+        sites
+    }
+
+    fn dir(&self) -> &Path {
+        self.0.path()
+    }
+
+    fn start(&self, flags: &str) -> Server {
+        let flags = format!("--groups 1 {flags}");
+        Server::spawn(self.dir(), &Vec::from_iter(flags.split_whitespace()), &[]).unwrap()
+    }
+
+    fn ok(&self, command: &str) -> String {
+        ok(self.dir(), &Vec::from_iter(command.split(' ')))
+    }
+
+    #[track_caller]
+    fn prints(&self, command: &str, text: &str) {
+        let output = self.ok(command);
+        assert!(output.contains(text), "{command}: {output}");
+    }
+
+    #[track_caller]
+    fn rejects(&self, command: &str, code: i32, text: &str) {
+        let found = fails(self.dir(), &Vec::from_iter(command.split(' ')));
+        assert!(
+            found.0 == code && found.1.contains(text),
+            "{command}: {found:?}"
+        );
+    }
+
+    /// The command for one update.
+    fn follow(&self, primary: &Server) -> String {
+        let keys = self
+            .ok("credentials show")
+            .replace(" key  ", "-key=")
+            .trim()
+            .replace('\n', " --");
+        format!(
+            "restore --follow http://{} --once --name west --data-dir copy --{keys}",
+            primary.http
+        )
+    }
+}
+
+#[test]
+fn standby_takes_over_only_after_the_primary_is_gone_and_the_operator_agrees() {
+    let sites = Sites::new();
+    let primary = sites.start("--region eu-west-1");
+    let follow = sites.follow(&primary);
+    sites.ok("put demo/deleted in");
+    sites.ok(&follow);
+    let alice = Key::of_new_user(sites.dir(), "alice", "readwrite");
+    sites.ok("put demo/kept in");
+    sites.ok("delete demo/deleted");
+    sites.prints(&follow, "updated to 2");
+    sites.prints("status --data-dir copy", "ago)");
+    sites.prints("doctor --data-dir copy", "ok     standby");
+    sites.rejects(PROMOTE, 5, "stop every node");
+    let mistyped = format!(
+        "{PROMOTE} --http-endpoint 127.0.0.1:{}",
+        minikv_tests::server::free_port()
+    );
+    sites.rejects(&mistyped, 5, "stop every node");
+    drop(primary);
+    sites.rejects("restore --promote --yes", 5, "follower's directory");
+    sites.rejects(&PROMOTE.replace(" --yes", ""), 5, "ago) will be lost");
+    let stray = sites.dir().join("copy/node.pem");
+    fs::write(&stray, "left by version 0.4").unwrap();
+    sites.prints(PROMOTE, "start it");
+    assert!(!stray.exists());
+    sites.prints(PROMOTE, "already a store");
+    let ring = fs::metadata(sites.dir().join("copy/keyring.toml")).unwrap();
+    assert_eq!(ring.permissions().mode() & 0o077, 0);
+
+    let promoted = sites.start("--data-dir copy");
+    let get = |path| alice.send(&promoted.s3, "s3", "GET", path, b"");
+    assert_eq!(get("/demo/kept"), (200, "hello".to_owned()));
+    assert_eq!(get("/demo/deleted").0, 404);
+    assert!(!sites.ok("status --data-dir copy").contains("west"));
+}
+
+#[test]
+fn primary_shows_the_lag_until_the_standby_is_forgotten() {
+    let sites = Sites::new();
+    let primary = sites.start("");
+    let follow = sites.follow(&primary);
+    sites.ok(&follow);
+    sites.prints("status", "standby   west is ");
+    sites.rejects(
+        &follow.replace(" copy", " unmounted/copy"),
+        5,
+        "mount its disk",
+    );
+    assert!(!sites.dir().join("unmounted").exists());
+    sites.ok("restore --forget west");
+    sites.rejects("restore --forget west", 3, "NoSuchStandby");
+    assert!(!sites.ok("status").contains("west"));
+    // Forgetting keeps the counter.
+    sites.ok(&follow);
+
+    let report = |key: &Key, name: &str| {
+        let body = json!({ "id": "1", "name": name, "counter": 0, "advance": false, "copy_age_ms": 7_200_000, "missing_items": 1 });
+        key.ask(&primary, "POST", "/admin/v1/standbys", &body.to_string())
+            .0
+    };
+    let (root, user) = (
+        Key::of_root(sites.dir()),
+        Key::of_new_user(sites.dir(), "alice", "readwrite"),
+    );
+    assert_eq!(
+        [
+            report(&user, "east"),
+            report(&root, "a\"b"),
+            report(&root, "east")
+        ],
+        [403, 400, 200]
+    );
+    assert_eq!(
+        user.ask(&primary, "POST", "/admin/v1/backups/rows/compare", "")
+            .0,
+        403
+    );
+    sites.prints("status", "standby east is 2h behind, and lacks");
+    sites.prints("doctor", "restore --forget east");
+    let samples = [
+        "standbys_lagging 1",
+        "standbys_incomplete 1",
+        "standby_lag_seconds{standby=\"east\"} 7",
+    ];
+    minikv_tests::Poller::within_secs(60).until_blocking("the metrics show the lag", || {
+        let metrics = http(&primary.http, "GET", "/metrics", &[], b"").1;
+        samples.iter().all(|sample| metrics.contains(sample))
+    });
+}
+
+#[test]
+fn primary_on_an_old_directory_stops_the_follower() {
+    let sites = Sites::new();
+    sites.start("").stop();
+    let copied = Command::new("cp")
+        .args(["-a", "minikv-data", "old"])
+        .current_dir(sites.dir())
+        .status();
+    assert!(copied.unwrap().success());
+    let address = format!(
+        "--http-addr 127.0.0.1:{}",
+        minikv_tests::server::free_port()
+    );
+    let primary = sites.start(&address);
+    sites.ok("put demo/kept in");
+    sites.ok(&sites.follow(&primary));
+    drop(primary);
+
+    // Its indexes overtake those of the copy.
+    let old = sites.start(&format!("--data-dir old {address}"));
+    for number in 0..10 {
+        sites.ok(&format!("bucket create new-{number} --data-dir old"));
+    }
+    for _ in 0..2 {
+        sites.rejects(&sites.follow(&old), 5, "older copy");
+    }
+    sites.prints("status --data-dir copy", "has stopped");
+    sites.ok(PROMOTE);
+    let _promoted = sites.start("--data-dir copy");
+    sites.prints("get demo/kept --data-dir copy", "hello");
+}
+
+#[test]
+fn other_commands_leave_a_standby_untouched() {
+    let sites = Sites::new();
+    let primary = sites.start("");
+    sites.ok(&sites.follow(&primary));
+    let state = || {
+        let stamp = |file| (fs::metadata(&file).unwrap().modified().unwrap(), file);
+        Vec::from_iter(files(&sites.dir().join("copy")).into_iter().map(stamp))
+    };
+    let before = state();
+    sites.rejects(
+        "server copy --s3-addr 127.0.0.1:0 --http-addr 127.0.0.1:0",
+        78,
+        "is a standby",
+    );
+    for command in [
+        "restore vault",
+        "recover --accept-loss",
+        "key rotate",
+        "export demo out --stopped",
+        "drive snapshot restore --drives d",
+        "credentials show",
+        "verify",
+    ] {
+        sites.rejects(&format!("{command} --data-dir copy"), 5, "is a standby");
+    }
+    assert_eq!(state(), before);
+}
+
+#[test]
+fn mistakes_create_no_standby_and_an_untrusted_primary_still_blocks_promotion() {
+    let sites = Sites::new();
+    sites.ok("key add own --keyring ring");
+    let primary = sites.start("--tls auto --keyring ring");
+    let untrusted = sites.follow(&primary).replace("http:", "https:");
+    let follow = format!("{untrusted} --ca-cert minikv-data/tls/ca.pem");
+    sites.rejects(&untrusted, 1, "--ca-cert");
+    sites.rejects(
+        &follow.replace("secret-key=", "secret-key=x"),
+        4,
+        "root key",
+    );
+    sites.rejects(&follow.replace("west", "a/b"), 2, "--name");
+    sites.rejects(&follow.replace(" copy", " d{1...3}"), 2, "without drives");
+    sites.rejects(&format!("{follow} --drives d"), 2, "--drives");
+    assert!(!sites.dir().join("copy").exists());
+    sites.ok(&follow);
+    sites.rejects(PROMOTE, 5, "stop every node");
+    drop(primary);
+    sites.prints(PROMOTE, "--keyring FILE");
+    let error = Server::spawn(sites.dir(), &["copy"], &[]).err().unwrap();
+    assert!(error.contains("keyring.toml is missing"), "{error}");
+}
+
+#[test]
+fn standby_keeps_master_keys_that_the_primary_has_lost_or_moved() {
+    let sites = Sites::new();
+    let primary = sites.start("");
+    sites.ok(&sites.follow(&primary));
+    sites.ok("key add lost --keyring copy/keyring.toml");
+    sites.ok(&sites.follow(&primary));
+    sites.prints("key list --data-dir copy", "lost");
+
+    drop(primary);
+    fs::rename(
+        sites.dir().join("minikv-data/keyring.toml"),
+        sites.dir().join("ring"),
+    )
+    .unwrap();
+    sites.ok(&sites.follow(&sites.start("--keyring ring")));
+    let output = sites.ok(PROMOTE);
+    assert!(output.contains("--keyring FILE"), "{output}");
+    let old = output.split_once("master keys in ").unwrap().1.trim();
+    sites.prints(&format!("key list --keyring {old}"), "lost");
+}
