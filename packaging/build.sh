@@ -26,13 +26,13 @@ install -m 755 "$binary" "$files/minikv"
 strip "$files/minikv"
 "$files/minikv" man "$files/man" >/dev/null
 for shell in bash zsh fish; do "$files/minikv" completion "$shell" >"$files/completion.$shell"; done
-install -m 644 LICENSE packaging/README.md packaging/minikv.{service,sysusers,toml} packaging/minikv-backup.{service,timer} "$files"
+install -m 644 LICENSE packaging/README.md packaging/minikv.{service,sysusers,toml} packaging/minikv-backup.{service,timer} packaging/minikv-standby.service "$files"
 tar -C "$work" --owner 0 --group 0 --sort name -czf "$out/${files##*/}.tar.gz" "${files##*/}"
 
 root=$work/root
 put() { install -D -m "$1" "$files/$2" "$root/$3"; }
 put 755 minikv usr/bin/minikv
-for unit in minikv.service minikv-backup.{service,timer}; do put 644 "$unit" "usr/lib/systemd/system/$unit"; done
+for unit in minikv{,-standby}.service minikv-backup.{service,timer}; do put 644 "$unit" "usr/lib/systemd/system/$unit"; done
 put 644 minikv.sysusers usr/lib/sysusers.d/minikv.conf
 put 640 minikv.toml etc/minikv/minikv.toml
 put 644 completion.bash usr/share/bash-completion/completions/minikv

@@ -118,7 +118,7 @@ soon kubectl wait --for condition=Ready node/node --timeout 1s >soon-output.log
 say "a Kubernetes $(kubectl version -o json | sed -n 's/.*"gitVersion": "\(.*\)".*/\1/p' | tail -1) runs"
 
 kubectl create namespace objects >/dev/null
-for number in 0 1 2 3; do
+for number in 0 1 2 3 4; do
   mkdir "disks/$number"
   kubectl create -f - >/dev/null <<END
 apiVersion: v1
@@ -182,4 +182,23 @@ for tls in false true; do
   grep -q 'to /backup' status
   say "the CronJob takes a backup with tls.auto=$tls: $(kubectl logs -c backup "job/backup-$tls" | tail -1)"
 done
+helm install west "$chart" --namespace objects --set replicas=1,rootCredentials.existingSecret=store-minikv-root \
+  --set standby.primary=https://store-minikv.objects.svc:9001,standby.caSecret=store-minikv-tls --wait --timeout 3m >notes
+is_followed() { grep -q 'west-minikv-0 is .* behind' <(kubectl exec store-minikv-1 -- /usr/bin/minikv status); }
+soon is_followed
+helm upgrade west "$chart" --namespace objects --reuse-values --set standby.promote=true >notes
+is_refused() { grep -q 'still responds' <(kubectl logs west-minikv-0 -c promote 2>&1); }
+soon is_refused
+sleep 5
+[ "$(kubectl get pod west-minikv-0 -o jsonpath='{.status.initContainerStatuses[0].restartCount}')" = 0 ]
+helm upgrade west "$chart" --namespace objects --reuse-values --set standby.promote=false --wait --timeout 3m >notes
+say "a refused promotion is not retried, and can be withdrawn"
+kubectl delete statefulset store-minikv --cascade=foreground >/dev/null
+helm upgrade west "$chart" --namespace objects --reuse-values --set standby.promote=true --wait --timeout 3m >notes
+kubectl rollout restart statefulset/west-minikv >/dev/null
+kubectl rollout status statefulset/west-minikv --timeout 3m >/dev/null
+AWS_ENDPOINT_URL=http://$(kubectl get service west-minikv -o go-template='{{.spec.clusterIP}}'):9000
+soon aws s3 cp --only-show-errors s3://photos/file promoted
+cmp file promoted
+say "a standby follows the cluster, takes over, and serves the file after a restart"
 echo "$passed passed, 0 failed"

@@ -17,6 +17,9 @@ trap 'rm -r "$rendered"' EXIT
 render() { local name=$1; shift; helm template store "$chart" --namespace objects "$@" >"$rendered/$name.yaml"; }
 render default
 render backup --set backup.enabled=true
+standby=standby.primary=https://a:9001,standby.caSecret=ca,rootCredentials.existingSecret=root
+render standby --set "$standby,replicas=1,backup.enabled=true,metrics.serviceMonitor=true"
+render promoted --set "$standby,replicas=1,standby.promote=true"
 render one --set replicas=1,networkPolicy=false
 grep -q MINIKV_ADVERTISE_ADDR "$rendered/one.yaml" || { echo "no pod could join a single one" >&2; exit 1; }
 render relaxed --set 'replicas=1,config=fsync = "never",tls.auto=true'
@@ -27,7 +30,7 @@ render all --values "$here/all-features.yaml"
 limit='ingress.annotations.nginx\.org/client-max-body-size=5g'
 render limited --values "$here/all-features.yaml" --set-string "$limit"
 grep -q 'nginx.org/client-max-body-size: 5g' "$rendered/limited.yaml" || { echo "an annotation did not override the chart's default" >&2; exit 1; }
-for wrong in replicas=2 storage.size=big drives.count=-1 images.tag=x ingress.enabled=true 'buckets={A}' 'buckets={abc:all}' tls.auto=true,tls.existingSecret=x; do
+for wrong in replicas=2 "$standby" storage.size=big drives.count=-1 images.tag=x ingress.enabled=true 'buckets={A}' 'buckets={abc:all}' tls.auto=true,tls.existingSecret=x; do
   if helm template store "$chart" --set "$wrong" >/dev/null 2>&1; then echo "$wrong was not rejected" >&2; exit 1; fi
 done
-echo "20 passed, 0 failed: the chart"
+echo "23 passed, 0 failed: the chart"

@@ -36,6 +36,8 @@ def container(resources: list[Resource]) -> Resource:
 
 
 def startup_probe_outlasts_any_recovery(_: Resource, resources: list[Resource]) -> None:
+    if container(resources)["name"] == "follow":
+        return
     probe = container(resources)["startupProbe"]
     seconds = probe["periodSeconds"] * probe["failureThreshold"]
     assert seconds > YEAR_SECONDS, f"the startup probe kills a node after {seconds} s of recovery"
@@ -101,8 +103,19 @@ def backup_is_private_and_is_no_node(job: Resource, resources: list[Resource]) -
         assert not service["spec"]["selector"].items() <= pod["metadata"]["labels"].items(), "a service selects the backup's pod"
 
 
+def standby_serves_only_after_its_promotion(nodes: Resource, resources: list[Resource]) -> None:
+    pod = nodes["spec"]["template"]["spec"]
+    if all(volume["name"] != "primary-ca" for volume in pod["volumes"]):
+        return
+    if container(resources)["args"] == ["server"]:
+        assert pod["initContainers"][0]["args"][:3] == ["restore", "--promote", "--yes"]
+    else:
+        assert not {"ports", "livenessProbe"} & container(resources).keys(), "a follower listens on no port"
+        assert not {"CronJob", "ServiceMonitor"} & {one["kind"] for one in resources}
+
+
 CHECKS: dict[str, list[Callable[[Resource, list[Resource]], None]]] = {
-    "StatefulSet": [startup_probe_outlasts_any_recovery, every_drive_has_a_volume, custom_values_add_to_the_defaults],
+    "StatefulSet": [startup_probe_outlasts_any_recovery, every_drive_has_a_volume, custom_values_add_to_the_defaults, standby_serves_only_after_its_promotion],
     "Job": [services_do_not_select_the_check],
     "Certificate": [nodes_use_the_certificate],
     "ServiceMonitor": [job_label_matches_the_alerts],

@@ -15,6 +15,18 @@ tests:
           - { labels: '{alertname="MinikvNodeDown"}', value: 1 }
           - { labels: '{alertname="MinikvPodsMissing"}', value: 1 }
           - { labels: '{alertname="MinikvBackupOverdue"}', value: 1 }
+  - name: a standby is late briefly, and then falls behind and lacks data
+    interval: 1m
+    input_series:
+      - { series: 'minikv_standbys_lagging{namespace="objects",service="store-minikv-nodes"}', values: 1+0x3 0+0x5 1+0x10 }
+      - { series: 'minikv_standbys_incomplete{namespace="objects",service="store-minikv-nodes"}', values: 0+0x9 1+0x10 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 3m, exp_samples: [] }
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"MinikvStandby.*"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="MinikvStandbyLagging"}', value: 1 }
+          - { labels: '{alertname="MinikvStandbyIncomplete"}', value: 1 }
   - name: no pod has ever run
     promql_expr_test:
       - { expr: *firing, eval_time: 20m, exp_samples: [{ labels: '{alertname="MinikvPodsMissing"}', value: 1 }] }

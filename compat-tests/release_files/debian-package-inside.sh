@@ -3,7 +3,7 @@
 set -euo pipefail
 say() { echo "ok: $1"; passed=$((passed + 1)); }
 passed=0
-trap 'code=$?; [ $code = 0 ] || { echo "FAILED at line $LINENO"; systemctl status minikv --no-pager -l || true; journalctl -u minikv -u minikv-backup --no-pager | tail -30; }' EXIT
+trap 'code=$?; [ $code = 0 ] || { echo "FAILED at line $LINENO"; systemctl status minikv --no-pager -l || true; journalctl -u minikv -u minikv-backup -u minikv-standby --no-pager | tail -30; }' EXIT
 user() { minikv "$@" --data-dir /var/lib/minikv; }
 export DEBIAN_FRONTEND=noninteractive
 
@@ -67,6 +67,19 @@ minikv restore vault --data-dir /var/lib/private/minikv
 systemctl start minikv
 [ "$(user get hello)" = hello ]
 say "a backup of the running service is restored"
+
+systemctl disable --now minikv
+mv /var/lib/private/minikv /srv/primary
+systemd-run -q --unit primary -p Type=notify minikv server /srv/primary --s3-addr 127.0.0.1:9200 --http-addr 127.0.0.1:9201
+minikv credentials show --data-dir /srv/primary | sed -E 's/^(\w+) key +/MINIKV_ROOT_\U\1_KEY=/' >/etc/minikv/standby.env
+echo STANDBY_PRIMARY=http://127.0.0.1:9201 >>/etc/minikv/standby.env
+systemctl enable --now minikv-standby
+for _ in $(seq 300); do ! grep -q 'ago)' <(user status 2>&1) || break; sleep 0.2; done
+systemctl stop primary
+sed -n '/^# To take over/,/^\[/s/^#   //p' /usr/lib/systemd/system/minikv-standby.service >take-over
+bash -e take-over </dev/null 2>&1 | cat
+[ "$(user get hello)" = hello ]
+say "a standby follows, and takes over with the commands in its unit"
 
 old=$(systemctl show minikv -p MainPID --value)
 dpkg -i minikv.deb

@@ -67,6 +67,20 @@ backup:
   kubectlImage: ""
   resources: {}
 
+# Runs a new release as a standby of another store (docs/standby.md). It needs `replicas: 1`, and the primary's root key in
+# rootCredentials.existingSecret. Until the promotion, the pod serves nothing, `drives` stay empty, and `backup` and `metrics` are off.
+standby:
+  # The primary's HTTP port, such as https://minikv.example.org:9001.
+  primary: ""
+  # A Secret with the primary's CA, as `ca.crt`.
+  caSecret: ""
+  # Takes over, and confirms that the primary will stay off. If that is refused, the init container `promote` logs why, and waits.
+  # Every new pod tries again, so either stop the primary and delete the pod, or set this back to false at once.
+  # After a promotion, clear `primary` before you add replicas.
+  promote: false
+  # Promotes even if the data of some objects is missing.
+  acceptLoss: false
+
 # Protects the master keys. See docs/key-management.md.
 kms:
   # A Secret whose entries become variables: MINIKV_VAULT_* or MINIO_KMS_*.

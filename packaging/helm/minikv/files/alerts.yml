@@ -115,6 +115,20 @@ groups:
         annotations:
           summary: "The verification of a backup found damage"
           description: "`minikv status` names the destination. Take a new backup, and verify it."
+      - alert: MinikvStandbyLagging
+        expr: max by (job) (minikv_standbys_lagging) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A standby is falling behind"
+          description: "`minikv status` names it. On the standby, `minikv status --data-dir DIR` shows the last error."
+      - alert: MinikvStandbyIncomplete
+        expr: max by (job) (minikv_standbys_incomplete) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A standby lacks the data of some objects"
+          description: "`minikv status --data-dir DIR` on the standby names them. Check the primary with `minikv verify --deep`."
   # A store without drives has none of these metrics. The sums assume that this Prometheus scrapes one cluster per job.
   - name: minikv-drives
     rules:

@@ -1,4 +1,4 @@
-{{- if .Values.metrics.prometheusRule }}
+{{- if and .Values.metrics.prometheusRule (not (include "minikv.follows" .)) }}
 {{- if not .Values.metrics.serviceMonitor }}{{ fail "metrics.prometheusRule needs metrics.serviceMonitor" }}{{ end }}
 {{- $name := include "minikv.name" . }}
 {{- /* Limits every selector to this release, because all releases share one job. */}}

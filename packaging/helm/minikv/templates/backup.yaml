@@ -1,4 +1,4 @@
-{{- if (.Values.backup).enabled }}
+{{- if and (.Values.backup).enabled (not (include "minikv.follows" .)) }}
 {{- $backup := .Values.backup }}
 {{- if not $backup.every }}{{ fail "the defaults of `backup` are missing: upgrade with --reset-then-reuse-values instead of --reuse-values" }}{{ end }}
 {{- $store := include "minikv.name" . }}

@@ -1,4 +1,4 @@
-{{- if .Values.metrics.serviceMonitor }}
+{{- if and .Values.metrics.serviceMonitor (not (include "minikv.follows" .)) }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:

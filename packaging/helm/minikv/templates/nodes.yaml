@@ -11,7 +11,7 @@
 {{- $standalone = or $standalone (hasKey $extra "MINIKV_ADVERTISE_ADDR") (hasKey $extra "MINIKV_JOIN") (ne ($extra.MINIKV_FSYNC | default "always") "always") }}
 {{- /* An existing standalone store stays one until it grows: a cluster keeps its keys and raises its version differently. */}}
 {{- with (((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec).template).spec | default (lookup "v1" "Pod" .Release.Namespace (print $name "-0")).spec }}
-{{- $standalone = or $standalone (not (contains "MINIKV_ADVERTISE_ADDR" (toJson .containers))) }}
+{{- $standalone = or $standalone (not (regexMatch "MINIKV_ADVERTISE_ADDR|--follow=" (toJson .containers))) }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -61,6 +61,12 @@ spec:
         {{- range . }}
         - {{- include "minikv.override" (list $default .) | nindent 10 }}
         {{- end }}
+      {{- end }}
+      {{- if include "minikv.follows" . }}
+      containers: {{- include "minikv.standbyContainer" . | nindent 8 }}
+      {{- else }}
+      {{- if (.Values.standby).primary }}
+      initContainers: {{- include "minikv.standbyContainer" . | nindent 8 }}
       {{- end }}
       containers:
         - name: minikv
@@ -160,6 +166,7 @@ spec:
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+      {{- end }}
       volumes:
         - name: config
           secret: { secretName: {{ $name }}-config }
@@ -174,6 +181,10 @@ spec:
         {{- with $kms.caSecret }}
         - name: vault-ca
           secret: { secretName: {{ . | quote }} }
+        {{- end }}
+        {{- if and (.Values.standby).primary .Values.standby.caSecret }}
+        - name: primary-ca
+          secret: { secretName: {{ .Values.standby.caSecret | quote }} }
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
