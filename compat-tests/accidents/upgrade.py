@@ -1,7 +1,8 @@
 """Upgrades three nodes one at a time under load, and fails if a retried request fails or a write is lost.
 
 The first node is also rolled back once. After each restart the clients pause, so that nodes of
-different releases must become idle together, and wake each other.
+different releases must become idle together, and wake each other. Finally, the earlier release must
+leave a standby of the upgraded cluster intact.
 """
 
 import argparse
@@ -22,6 +23,7 @@ from harness import until
 from .disk import KIB, MIB
 from .lab import Lab, isolate
 from .node import Node
+from .standby import Standby
 from .objects import in_parallel
 
 ATTEMPTS, IDLE_SECONDS, BATCH_KEYS, MAX_GET_KEYS = 5, 12, 100, 1000
@@ -156,6 +158,24 @@ def upgrade(lab: Lab, binary: str) -> None:
     print(f"ok: {len(clients.keys)} keys and {len(clients.sizes)} objects; requests by their attempts: {dict(Counter(clients.attempts))}")
 
 
+def earlier_release_rejects_a_standby(lab: Lab, binary: str) -> None:
+    standby = Standby(lab, lab.nodes[0])
+    node = standby.node
+    node.binary = binary
+    standby.update()
+    files = {path: path.stat().st_mtime_ns for path in standby.dir.rglob("*")}
+    node.binary = lab.binary
+    for options in [], ["--advertise-addr", node.rpc]:
+        node.launch(*options)
+        assert not node.becomes_ready(60) and not node.is_running()
+    assert files == {path: path.stat().st_mtime_ns for path in files}
+    for other in lab.nodes:
+        other.kill()
+    node.binary = binary
+    standby.take_over().stop()
+    node.start("--advertise-addr", node.rpc)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser("python3 -m accidents.upgrade", description=__doc__)
     parser.add_argument("earlier", type=os.path.abspath, help="the binary of an earlier release")
@@ -164,6 +184,7 @@ def main() -> None:
     isolate()
     with Lab(options.earlier) as lab:
         upgrade(lab, options.binary)
+        earlier_release_rejects_a_standby(lab, options.binary)
 
 
 if __name__ == "__main__":
