@@ -159,6 +159,9 @@ step_accidents_queues() { accident_tests --full --jobs 1 delivery_queues: backup
 step accidents-schedules full 10 simulator
 step_accidents_schedules() { accident_tests --full backups_scheduled:; }
 
+step compose-standby full 3 release
+step_compose_standby() { compat-tests/containers/run.sh --standby "$minikv"; }
+
 step accidents-standby full 15 simulator
 step_accidents_standby() { accident_tests --full --jobs 3 standby:; }
 
