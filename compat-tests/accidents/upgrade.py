@@ -23,8 +23,8 @@ from harness import until
 from .disk import KIB, MIB
 from .lab import Lab, isolate
 from .node import Node
-from .standby import Standby
 from .objects import in_parallel
+from .standby import Standby
 
 ATTEMPTS, IDLE_SECONDS, BATCH_KEYS, MAX_GET_KEYS = 5, 12, 100, 1000
 # The writes of each client before and after a restart. They go through all nodes.
