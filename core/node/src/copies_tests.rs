@@ -12,6 +12,7 @@ use bytes::Bytes;
 use minikv_base::env::clock;
 use minikv_base::env::{Env, task};
 use minikv_base::ids::{GroupId, NodeId, PayloadId, VShard};
+use minikv_cluster::chunk::fetch;
 use minikv_cluster::group::{Group, checkpoint};
 use minikv_cluster::repair::completeness;
 use minikv_cluster::replica::snapshot_receiver;
@@ -52,6 +53,15 @@ fn disk(seed: u64) -> SimDisk {
 }
 
 async fn start_founder(this: u64, disk: &SimDisk, net: &SimNet) -> Arc<Node> {
+    start_founder_with(this, disk, net, options()).await
+}
+
+async fn start_founder_with(
+    this: u64,
+    disk: &SimDisk,
+    net: &SimNet,
+    options: NodeOptions,
+) -> Arc<Node> {
     let founders = Founders {
         cluster: 7,
         this,
@@ -59,7 +69,7 @@ async fn start_founder(this: u64, disk: &SimDisk, net: &SimNet) -> Arc<Node> {
     };
     let options = NodeOptions {
         cluster: Some(Cluster::Found(founders)),
-        ..options()
+        ..options
     };
     let env = Env {
         disk: disk.env().disk,
@@ -311,6 +321,44 @@ fn start_searches_the_rows_unless_a_clean_shutdown_found_the_copy_complete() {
             assert_eq!(has_searched(&third), lacks, "clean: {is_clean}");
             assert_eq!(items(&third), items(&first), "clean: {is_clean}");
         }
+    });
+}
+
+/// Found by seed 761111.
+#[test]
+fn silent_node_costs_a_reader_one_timeout_for_all_groups() {
+    run(10, async {
+        let (net, mut nodes) = (SimNet::new(10), Vec::new());
+        for this in 1..=3 {
+            let options = NodeOptions {
+                data_groups: 3,
+                ..options()
+            };
+            nodes.push(start_founder_with(this, &disk(this), &net, options).await);
+        }
+        POLL.until("the cluster is founded", || {
+            nodes.iter().all(|node| node.ready().is_ok())
+        })
+        .await;
+        let kv = nodes[0].kv();
+        let bucket = make_bucket(&kv, "b").await;
+        for n in 0..30 {
+            put(&kv, &bucket, &format!("key-{n}"), "value".into()).await;
+        }
+        let stored = || nodes[1].store.places.items(None, usize::MAX).unwrap();
+        POLL.until("node 2 has all values", || stored().len() == 30)
+            .await;
+        net.cut(3, 1);
+        let mut timeouts = 0;
+        for item in stored() {
+            let (group, began) = (
+                nodes[0].router.groups.get(item.group()).unwrap(),
+                clock::now(),
+            );
+            assert_eq!(fetch::item(&group, item).await.unwrap(), "value");
+            timeouts += u32::from(began.elapsed() > Duration::from_secs(1));
+        }
+        assert_eq!(timeouts, 1);
     });
 }
 

@@ -6,7 +6,7 @@
 //! * a replica responds from its own disk only and never forwards a request, so requests cannot
 //!   loop;
 //! * a replica that has recently failed to respond is tried last. A dead replica costs a reader one
-//!   timeout, not one per frame.
+//!   timeout, not one per frame or group.
 
 use std::time::Duration;
 
@@ -65,13 +65,18 @@ fn from_any(
         let mut nodes = others(group)?;
         let first = first % nodes.len().max(1) as u64;
         nodes.rotate_left(first as usize);
-        group.unresponsive.put_last(&mut nodes);
+        let histories = [&group.pressure.unresponsive, &group.unresponsive];
+        for history in histories {
+            history.put_last(&mut nodes);
+        }
         let mut why = NotFetched::NobodyHasThem;
         for node in nodes {
             let asked = peers.ask(node, group.id, what.clone(), MEMBER_ANSWER_TIMEOUT);
             let answer = asked.await;
             let is_busy = answer.as_ref().is_err_and(PeerError::is_busy);
-            group.unresponsive.note(node, answer.is_ok() || is_busy);
+            for history in histories {
+                history.note(node, answer.is_ok() || is_busy);
+            }
             let Ok(reply::What::Fetched(fetched)) = answer else {
                 why = NotFetched::NotAnswered;
                 continue;

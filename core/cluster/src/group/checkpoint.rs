@@ -32,6 +32,7 @@ use super::registry::Registry;
 use crate::raft::RaftError;
 use crate::raft::handle::RaftHandle;
 use crate::replica::CheckpointLimits;
+use crate::replica::peers::UnresponsivePeers;
 use crate::store::LocalStore;
 
 /// An idle group is checkpointed when other groups have written this many times `log_bytes` since
@@ -61,6 +62,8 @@ pub struct Backpressure {
     pub laggards: Laggards,
     pub(crate) listings: ListingTurns,
     pub(super) rounds: LeaderRounds,
+    /// The nodes whose last fetch failed, in any group.
+    pub(crate) unresponsive: UnresponsivePeers,
     pauses: AtomicUsize,
     resumed: Notify,
 }
@@ -82,6 +85,7 @@ impl Backpressure {
             laggards: Laggards::default(),
             listings: ListingTurns::default(),
             rounds: LeaderRounds::default(),
+            unresponsive: UnresponsivePeers::default(),
             pauses: AtomicUsize::new(0),
             resumed: Notify::new(),
         }
