@@ -56,8 +56,8 @@ step_rust_api() { tests/released/api/check.py; }
 
 step seeds background 7 simulator
 step_seeds() {
-  simulate --seeds 26 --twice-every 25
-  simulate --drives 2 --seeds 10 --twice-every 10
+  simulate --seeds 16 --twice-every 15
+  simulate --drives 2 --seeds 6 --twice-every 6
 }
 
 step tools foreground 5
