@@ -60,7 +60,7 @@ enum BucketCommand {
     },
     /// Show, enable or suspend the versioning of a bucket
     Versioning(Box<versioning::VersioningArgs>),
-    /// Create, schedule, list and delete snapshots of a versioned bucket
+    /// Manage the snapshots of a versioned bucket; `bucket rewind` restores one
     Snapshot(Box<bucket_snapshot::BucketSnapshotArgs>),
     /// Restore a versioned bucket or a prefix to an earlier time or a snapshot
     Rewind(Box<rewind::RewindArgs>),

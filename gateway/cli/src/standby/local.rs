@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use minikv_admin::http::standby_record::age_text;
+use minikv_admin::http::standby_record::{MAX_LAG_SECONDS, age_text};
 use minikv_base::env::clock;
 use minikv_base::env::disk::RealDisk;
 use minikv_model::config::{Environment, sources};
@@ -93,6 +93,9 @@ pub fn text(status: &StandbyStatus) -> String {
         .map_or("a primary that has not responded yet", |_| &status.primary);
     let mut text = format!("standby of {primary}\ncopy   {}\n", copy_text(status));
     text.extend(problems(status).map(|problem| format!("WARNS  {problem}\n")));
+    if copy_age_ms(status).is_some_and(|ms| ms / 1000 > MAX_LAG_SECONDS) {
+        text += "WARNS  the copy is outdated; check that the follower runs\n";
+    }
     text
 }
 
@@ -107,4 +110,21 @@ pub fn json(status: &StandbyStatus) -> serde_json::Value {
         "stopped": status.stopped,
         "promoting": status.is_promoting,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_warns_of_an_outdated_copy() {
+        let warns = |age_seconds: u64| {
+            let status = StandbyStatus {
+                copy_time_ms: Some(clock::wall_ms() - age_seconds * 1000),
+                ..StandbyStatus::default()
+            };
+            text(&status).contains("WARNS")
+        };
+        assert!(!warns(60) && warns(MAX_LAG_SECONDS + 60));
+    }
 }

@@ -89,7 +89,7 @@ impl HttpPrimary {
         let list = checked.await.map_err(|failure| match failure.exit {
             Exit::Denied => failure.fix("set MINIKV_ROOT_ACCESS_KEY and MINIKV_ROOT_SECRET_KEY to the primary's root key, and use HTTPS between machines"),
             Exit::Failure if failure.code.is_none() => failure,
-            _ => failure.fix("--follow needs the HTTP port (9001) of a running node whose minikv supports standbys"),
+            _ => failure.fix("check that the primary runs and supports standbys, and that the URL names its HTTP port (9001), with https:// if it uses TLS"),
         })?;
         self.require_new_name(&list)
     }

@@ -70,7 +70,7 @@ pub async fn run(
     })?;
     let status = promote(Env::real(), fitted_options(dir)?, how).await?;
     let mut text = format!(
-        "promoted the standby; its data is from {}\nstart it: minikv server --data-dir {}{}",
+        "promoted the standby; its data is from {}\nstart it: minikv server --data-dir {}\nadd your address and TLS settings, which were not copied; with --tls auto, clients must trust a new CA{}",
         local::copy_text(&status),
         dir.display(),
         keyring_advice(ring.as_ref())
