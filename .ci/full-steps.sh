@@ -198,7 +198,7 @@ step_signatures() {
 }
 
 step console-everyday full 30 release
-step_console_everyday() { compat-tests/console/run.sh "$minikv" everyday screens; }
+step_console_everyday() { compat-tests/console/run.sh "$minikv" bucket_access bucket_creation bulk_restore keyboard_focus ca_download narrow_screens; }
 
 step console-snapshots full 5 release
 step_console_snapshots() { compat-tests/console/run.sh "$minikv" snapshots; }

@@ -5,7 +5,7 @@ set -euo pipefail
 MINIKV_BINARY=$(realpath "${1:?usage: tests/five_nodes.sh PATH-TO-MINIKV}")
 export MINIKV_BINARY MINIKV_TEST_FIVE_NODES=1
 cd "$(dirname "$0")/.."
-suites=(admin audit backup bucket_snapshots console everyday_commands export grpc identity import kv notify replication rewind tls traces upkeep wire)
+suites=(admin audit backup bucket_snapshots console everyday_commands export grpc identity import kv notify replication rewind tls traces verify_repair_compact wire)
 run() { cargo test --workspace --locked --test integration -- "$@"; }
 # By exact name: a filter such as `backup::` would also select `cluster::backup::`.
 mapfile -t tests < <(run --list | sed -n 's/: test$//p' | grep -E "^($(IFS='|' && echo "${suites[*]}"))::")

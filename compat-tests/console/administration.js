@@ -3,9 +3,9 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { json } from "node:stream/consumers";
-import { api, finish } from "./browser.js";
-import { listening, rootClient, startServer } from "./server.js";
-import { button, checkScreen, dialog, downloaded, eventually, fill, localTime, page, press, sees, submit, test, visit } from "./user.js";
+import { api, finish } from "./harness/browser.js";
+import { listening, rootClient, startServer } from "./harness/server.js";
+import { button, checkScreen, dialog, downloaded, eventually, fill, localTime, page, press, sees, submit, test, visit } from "./harness/user.js";
 
 const { s3, content, admin } = api;
 const FORMULAS = ['=SUM(1,"2")', "+1", "-1", "@A1", "a;=1+1", "a,=1+1", "\t=1"];

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { api, finish } from "./browser.js";
-import { checkScreen, downloaded, eventually, fill, lists, localTime, openTab, page, press, region, sees, select, submit, test, visit } from "./user.js";
+import { api, finish } from "./harness/browser.js";
+import { checkScreen, downloaded, eventually, fill, lists, localTime, openTab, page, press, region, sees, select, submit, test, visit } from "./harness/user.js";
 
 const { s3, content } = api;
 await api.createVersionedBucket("work");

@@ -8,8 +8,8 @@ import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { homedir, loadavg } from "node:os";
-import { openTab } from "./devtools.js";
-import { rootClient, scratch, startServer } from "./server.js";
+import { openTab } from "./harness/devtools.js";
+import { rootClient, scratch, startServer } from "./harness/server.js";
 
 const FILES = 300;
 const ROUNDS = 5;

@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
-import { api, finish } from "./browser.js";
-import { scratch } from "./server.js";
-import { checkScreen, dialog, eventually, fill, listedNames, lists, page, press, region, sees, select, submit, test, visit } from "./user.js";
+import { api, finish } from "./harness/browser.js";
+import { scratch } from "./harness/server.js";
+import { checkScreen, dialog, eventually, fill, listedNames, lists, page, press, region, sees, select, submit, test, visit } from "./harness/user.js";
 
 const { s3, content } = api;
 const panel = page.getByRole("complementary");

@@ -1,9 +1,9 @@
 // The overview, the usage charts, and a real cluster with an offline node.
 
 import assert from "node:assert/strict";
-import { api, finish, signIn } from "./browser.js";
-import { freePort, rootClient, scratch, startServer } from "./server.js";
-import { checkScreen, eventually, fill, page, press, region, sees, test, visit } from "./user.js";
+import { api, finish, signIn } from "./harness/browser.js";
+import { freePort, rootClient, scratch, startServer } from "./harness/server.js";
+import { checkScreen, eventually, fill, page, press, region, sees, test, visit } from "./harness/user.js";
 
 const { s3, admin } = api;
 const figure = (title) => page.getByRole("figure").filter({ hasText: title });

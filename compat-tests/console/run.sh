@@ -13,13 +13,13 @@ command -v chromium >/dev/null || [ -n "${CHROMIUM:-}" ] || { apt-get update -q 
 [ -d $here/node_modules/oidc-provider ] || npm ci --silent --no-audit --no-fund --prefix $here
 
 $here/node_modules/.bin/tsc --project $here
-$here/node_modules/.bin/eslint --config $here/eslint.config.js --max-warnings 0 gateway/console $here/*.js
+$here/node_modules/.bin/eslint --config $here/eslint.config.js --max-warnings 0 gateway/console $here/{,harness/}*.js
 
-[ $# -gt 0 ] || set -- walk sso objects transfers history settings access administration overview
+[ $# -gt 0 ] || set -- first_tour sso objects transfers history settings public_access administration overview
 for suite in "$@"; do
   profiles=${PROFILES:-desktop phone}
   # These open their own phone-sized pages.
-  case $suite in walk | sso | screens) profiles=desktop ;; esac
+  case $suite in first_tour | sso | narrow_screens) profiles=desktop ;; esac
   for profile in $profiles; do
     echo "# $suite ($profile)"
     MINIKV=$bin PROFILE=$profile timeout "${TIME_LIMIT:-600}" node "$here/$suite.js"

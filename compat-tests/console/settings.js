@@ -1,8 +1,8 @@
 // The forms of a bucket's settings. Notifications and replication are in `administration`.
 
 import assert from "node:assert/strict";
-import { api, finish, server, signIn } from "./browser.js";
-import { button, checkScreen, dialog, fill, lists, openTab, page, press, region, sees, submit, test, visit } from "./user.js";
+import { api, finish, server, signIn } from "./harness/browser.js";
+import { button, checkScreen, dialog, fill, lists, openTab, page, press, region, sees, submit, test, visit } from "./harness/user.js";
 
 const { s3, content, admin } = api;
 const edit = (card) => press("Edit", region(card));

@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { api, finish } from "./browser.js";
-import { checkScreen, dialog, downloaded, fill, lists, openTab, page, press, region, sees, submit, test, visit } from "./user.js";
+import { api, finish } from "./harness/browser.js";
+import { checkScreen, dialog, downloaded, fill, lists, openTab, page, press, region, sees, submit, test, visit } from "./harness/user.js";
 
 const { s3, content } = api;
 const SETTINGS = "buckets/demo/?show=settings&tab=snapshots";

@@ -7,8 +7,8 @@ import { writeFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import Provider from "oidc-provider";
-import { address, finish, isAccessible, open, picture, root, signIn, step } from "./browser.js";
-import { freePort, listening, scratch } from "./server.js";
+import { address, finish, isAccessible, open, picture, root, signIn, step } from "./harness/browser.js";
+import { freePort, listening, scratch } from "./harness/server.js";
 
 const run = (line, env = {}) => promisify(execFile)(process.env.MINIKV, line.split(" "), { cwd: scratch, env });
 const minikv = async (line) => (await run(`${line} --data-dir data`)).stdout;

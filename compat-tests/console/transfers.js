@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { api, finish } from "./browser.js";
-import { checkScreen, dialog, downloaded, eventually, fill, lists, page, press, sees, select, submit, test, visit } from "./user.js";
+import { api, finish } from "./harness/browser.js";
+import { checkScreen, dialog, downloaded, eventually, fill, lists, page, press, sees, select, submit, test, visit } from "./harness/user.js";
 
 const { s3, content } = api;
 const contents = (...targets) => Promise.all(targets.map((target) => content(target)));

@@ -15,8 +15,8 @@ ended() {
 }
 trap 'ended $LINENO "$BASH_COMMAND"; trap - ERR' ERR
 
-# shellcheck source=compat-tests/containers/soon.sh
-source "$(dirname "${BASH_SOURCE[0]}")/soon.sh"
+# shellcheck source=compat-tests/containers/polling.sh
+source "$(dirname "${BASH_SOURCE[0]}")/polling.sh"
 state() { docker inspect -f "{{.$2}}" "$1"; }
 # Selects the Compose project for the following steps: project NAME FILE...
 project() {

@@ -21,8 +21,8 @@ ended() {
   } >&2 || true
 }
 trap 'ended $LINENO "$BASH_COMMAND"; trap - ERR' ERR
-# shellcheck source=compat-tests/containers/soon.sh
-source "$here/../containers/soon.sh"
+# shellcheck source=compat-tests/containers/polling.sh
+source "$here/../containers/polling.sh"
 SOON_SECONDS=120 SOON_INTERVAL=0.3
 run() { "$@" >"$(basename "$1").log" 2>&1 & }
 

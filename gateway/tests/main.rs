@@ -53,7 +53,7 @@ mod standby;
 mod summary;
 mod tls;
 mod traces;
-mod upkeep;
+mod verify_repair_compact;
 mod website;
 mod wire;
 mod wrong_server;

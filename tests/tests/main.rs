@@ -4,21 +4,21 @@
 
 mod bit_flips;
 mod bucket_snapshots;
+mod build_profiles;
 mod chunks;
 mod crash_cycles;
 mod crash_enumeration;
 mod damage;
 mod dashboards;
-mod deletions;
+mod disk_errors;
 mod doc_links;
+mod documented_deletions;
 mod drives;
-mod faults;
 mod full_and_stalled_disks;
-mod imports;
 mod lost_files;
 mod members;
+mod module_order;
 mod planted;
-mod profiles;
 mod quotas;
 mod recover;
 mod repository;

@@ -1,3 +1,3 @@
 #!/usr/bin/env bash
 # Signed requests that proxies are known to change. Needs only Python.
-exec python3 -m network.signed_headers
+exec python3 -m network.proxied_requests

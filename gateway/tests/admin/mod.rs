@@ -3,8 +3,8 @@
 use crate::process;
 use crate::process::signed;
 
-mod dialects;
 mod explain;
+mod minio_policies;
 mod minio_scripts;
 mod openapi;
 mod request_settings;

@@ -9,8 +9,8 @@ use minikv_tests::Poller;
 use minikv_tests::load::LoadHistory;
 use minikv_tests::s3::S3Attempt;
 
-use super::apart::apart;
 use super::load::{GOES_ON, Load};
+use super::namespaces::rerun_in_namespaces;
 use super::world::{Cluster, setup, verify};
 
 /// Starts three nodes. Those in `nodes` store their data on the small disk.
@@ -64,7 +64,9 @@ async fn until(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn one_full_disk_does_not_stop_the_cluster() {
-    let Some(small) = apart() else { return };
+    let Some(small) = rerun_in_namespaces() else {
+        return;
+    };
     let mut cluster = start(&small, &[0]).await;
     let load = Load::begin(&cluster).await;
     let fills = async {
@@ -88,7 +90,9 @@ async fn one_full_disk_does_not_stop_the_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn two_full_disks_reject_uploads_but_allow_reads_and_deletes() {
-    let Some(small) = apart() else { return };
+    let Some(small) = rerun_in_namespaces() else {
+        return;
+    };
     let (ok, full) = (StatusCode::OK, StatusCode::INSUFFICIENT_STORAGE);
     let cluster = start(&small, &[1, 2]).await;
     let known = LoadHistory::default();

@@ -4,7 +4,6 @@
 //! `MINIKV_CLUSTER_KILLS` sets how many leaders are killed under load (default 3).
 //! `MINIKV_CLUSTER_FAULTS=full` runs every network fault, longer pauses and slower disks.
 
-mod apart;
 mod backup;
 mod dev_cluster;
 mod disks;
@@ -15,6 +14,7 @@ mod gateway_role;
 mod healing;
 mod load;
 mod membership;
+mod namespaces;
 mod network;
 mod notify;
 mod partitions;

@@ -9,7 +9,7 @@
 //! ```
 //! The switch is implemented here because the kernels of few test machines have `netem`.
 //!
-//! Elsewhere: the namespaces that contain all of this (`apart`).
+//! Elsewhere: the namespaces that contain all of this (`namespaces`).
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use minikv_tests::server::Setup;
 use parking_lot::Mutex;
 
-use super::apart::{not_possible, run};
+use super::namespaces::{not_possible, run};
 use super::world::{set, setup};
 
 const CLIENTS: usize = 3;

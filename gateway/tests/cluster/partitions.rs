@@ -4,9 +4,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::apart::apart;
 use super::is_full;
 use super::load::{GOES_ON, Load};
+use super::namespaces::rerun_in_namespaces;
 use super::network::{CUT, Network, NetworkLink};
 use super::world::Cluster;
 
@@ -105,7 +105,9 @@ const OTHERS: [Fault; 4] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn isolated_node_serves_no_stale_data_and_the_majority_continues() {
-    let Some(dir) = apart() else { return };
+    let Some(dir) = rerun_in_namespaces() else {
+        return;
+    };
     let network = Network::new(&dir);
     let hosts = network.clone();
     let cluster = Cluster::start_with(move |node, data_dir| hosts.setup(node, data_dir)).await;

@@ -6,10 +6,10 @@ pub mod receiver;
 use crate::process::signed;
 
 mod brokers;
-mod details;
-mod kafka;
+mod event_fields;
+mod kafka_quota;
 mod manual;
-mod proxies;
+mod proxy_variables;
 mod rules;
 mod tenants;
 

@@ -4,7 +4,7 @@
 mod crashes;
 mod damage;
 mod lineage;
-mod promotion;
+mod promotion_rules;
 mod rounds;
 
 use std::sync::Arc;

@@ -114,7 +114,7 @@ impl BucketSnapshots {
     }
 
     /// The records once `new` is committed. A scheduled one displaces the oldest beyond the count,
-    /// or beyond the limit if manual snapshots leave no room for that many.
+    /// or beyond the limit if that many do not fit beside the manual snapshots.
     fn with(mut self, new: BucketSnapshot) -> Vec<BucketSnapshot> {
         if new.scheduled
             && let Some(schedule) = self.schedule

@@ -1,8 +1,8 @@
 // Every page, and every dialog that its buttons open, with long names on the narrowest phone: it fits, and closing it keeps the focus.
 
 import assert from "node:assert/strict";
-import { address, api, finish, open, picture, root, server, signIn, step } from "./browser.js";
-import { scratch } from "./server.js";
+import { address, api, finish, open, picture, root, server, signIn, step } from "./harness/browser.js";
+import { scratch } from "./harness/server.js";
 
 const { admin, s3 } = api;
 const long = (start, length = 63) => start.padEnd(length, "m");

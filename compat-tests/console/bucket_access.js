@@ -1,12 +1,10 @@
-// Everyday tasks: granting and finding buckets, creating one with its settings, restoring several objects, and trusting the CA.
+// Which buckets a user sees, granting and revoking them, and when the user's key was last used.
 
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
-import { api, finish, open, picture, server, signIn } from "./browser.js";
-import { scratch, startServer } from "./server.js";
-import { button, checkScreen, dialog, eventually, fill, keepsFocus, lists, page, press, region, sees, select, submit, test, visit } from "./user.js";
+import { api, finish, open, picture, server, signIn } from "./harness/browser.js";
+import { button, checkScreen, dialog, eventually, fill, page, press, region, sees, submit, test, visit } from "./harness/user.js";
 
-const { admin, s3, content } = api;
+const { admin, s3 } = api;
 const allow = (Action, paths, more) => ({ Effect: "Allow", Action, Resource: paths.map((path) => `arn:aws:s3:::${path}`), ...more });
 const policy = (...Statement) => ({ Version: "2012-10-17", Statement });
 const guest = await open();
@@ -124,99 +122,6 @@ await test("the last use of a key is the same day in every time zone", async () 
     await other.context().close();
   }
 });
-
-await test("a bucket is created with versioning and a quota, and an existing one is left alone", async () => {
-  await visit("buckets");
-  await press("Create bucket");
-  for (const [name, Quota, error] of [["work", "much", "Invalid size"], ["family", "1 GiB", "already exists"]]) {
-    await fill({ "Bucket name": name, Versioning: true, Quota });
-    await press("Create");
-    await sees(error, dialog);
-  }
-  await submit("Create", { "Bucket name": "work" });
-  assert.doesNotMatch(await content("family?versioning"), /Enabled/);
-  assert.match(await content("work?versioning"), /Enabled/);
-  assert.equal((await admin("GET", "/admin/v1/quotas/buckets/work")).limit_bytes, 2 ** 30);
-});
-
-await test("a bucket is created with Object Lock, and a rejected retention can be corrected", async () => {
-  await visit("buckets");
-  await press("Create bucket");
-  await fill({ "Bucket name": "vault", "Object Lock": true, "Default retention": ["GOVERNANCE"], "Retention period": "99999999" });
-  await checkScreen("create-bucket");
-  await press("Create");
-  await sees("could not set its default retention");
-  await submit("Save", { "Retention period": "30" });
-  assert.match(await content("vault?object-lock"), /<Days>30</);
-});
-
-await test("selected objects and folders are restored together, even if one is denied", async () => {
-  for (const method of ["PUT", "DELETE"]) for (const key of ["a", "ab", "b", "c", "d/1", "d/2"]) await s3(method, `work/${key}`);
-  await visit("buckets/work/?show=deleted");
-  await select("a", "b", "d/");
-  await checkScreen("restore-several");
-  await press("Restore");
-  await submit("Restore");
-  await sees("Restored 4 objects");
-  await lists("ab", "c");
-  await s3("PUT", "work?policy", JSON.stringify(policy(allow("s3:DeleteObjectVersion", ["work/ab"], { Effect: "Deny", Principal: "*" }))));
-  await select("all listed objects");
-  await press("Restore");
-  await press("Restore", dialog);
-  await sees('Restored 1 of 2 objects. Failed to restore "ab"');
-  await submit("Cancel");
-  await lists("ab");
-});
-
-await test("after a delete, the focus is on the next row, or at least on the page", async () => {
-  await visit("buckets/work/");
-  await select("b");
-  await button("Delete").waitFor();
-  await page.keyboard.press("Enter");
-  await press("Delete");
-  await submit("Delete");
-  await page.locator(".line:focus").getByLabel("Select c").waitFor();
-  await admin("POST", "/admin/v1/tenants", { name: "empty" });
-  for (const [route, name, confirm] of [
-    ["buckets/work/?object=c", "Delete", "Delete"],
-    ["groups?group=staff&tenant=default", "Remove anna"],
-    ["groups?group=staff&tenant=default", "Delete group", "Delete"],
-    ["users?user=ben&tenant=default", /^Delete access key/, "Delete"],
-    ["users?user=ben&tenant=default", "Delete user", "Delete"],
-    ["tenants", "Delete empty", "Delete"],
-  ]) {
-    await visit(route);
-    if (route.includes("object=")) await press("Actions");
-    await press(button(name));
-    if (confirm) await submit(confirm);
-    await button(name).waitFor({ state: "detached" });
-    await keepsFocus();
-  }
-});
-
-await test("the focus returns to a switch after saving, and to a row when its panel closes", async () => {
-  await visit("users");
-  await press(page.getByRole("link", { name: "anna" }));
-  await press(page.getByRole("switch", { name: "Allow sign-in" }));
-  await sees("Disabled");
-  await page.locator("[role=switch]:enabled:focus").waitFor();
-  await press("Close", page.locator(".panel"));
-  await page.locator("a:focus", { hasText: "anna" }).waitFor();
-});
-
-// The files on disk are served over HTTP only.
-if (process.env.CONSOLE_DIR) console.log("skipped  the CA download");
-else {
-  await test("the CA of --tls auto is downloaded from the Connect page", async () => {
-    const secure = await startServer("secure", ["--tls", "auto"]);
-    const other = await open({ ignoreHTTPSErrors: true });
-    await signIn(other, JSON.parse(secure.cli("credentials", "show", "--json")), secure.address);
-    await other.getByRole("link", { name: "Connect" }).click();
-    const [download] = await Promise.all([other.waitForEvent("download"), other.getByRole("link", { name: "Download CA" }).click()]);
-    await picture(other, "connect-ca");
-    assert.equal(readFileSync(await download.path(), "utf8"), readFileSync(`${scratch}/secure/tls/ca.pem`, "utf8"));
-  });
-}
 
 await test("a list of several pages is complete, and its tokens name no hidden bucket", async () => {
   const names = Array.from({ length: 1002 }, (_, index) => `many-${1000 + index}`);

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { mkdirSync, readFileSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import { get } from "node:http";
-import { address, finish, isAccessible, open, picture, root, server, signIn, step } from "./browser.js";
-import { scratch } from "./server.js";
+import { address, finish, isAccessible, open, picture, root, server, signIn, step } from "./harness/browser.js";
+import { scratch } from "./harness/server.js";
 
 /** Calls the key-value API as root, without the console. */
 async function kv(method, path, body) {

@@ -14,7 +14,7 @@ const DIR: &str = "APART_DIR";
 
 /// In the isolated process, returns the small file system. Otherwise starts that process, and
 /// returns `None` once it has passed.
-pub fn apart() -> Option<PathBuf> {
+pub fn rerun_in_namespaces() -> Option<PathBuf> {
     if let Some(dir) = std::env::var_os(DIR) {
         let devices = std::fs::read_to_string("/proc/self/net/dev").unwrap();
         let others = devices.lines().skip(2).find(|line| !line.contains("lo:"));

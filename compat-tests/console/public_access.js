@@ -1,8 +1,8 @@
 // Public access: what the page says before and after saving, and what an anonymous client can then do.
 
 import assert from "node:assert/strict";
-import { api, finish, server } from "./browser.js";
-import { button, checkScreen, eventually, fill, page, press, region, sees, submit, test, visit } from "./user.js";
+import { api, finish, server } from "./harness/browser.js";
+import { button, checkScreen, eventually, fill, page, press, region, sees, submit, test, visit } from "./harness/user.js";
 
 const { s3, content } = api;
 const ARN = "arn:aws:s3:::shared";
