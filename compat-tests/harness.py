@@ -7,6 +7,7 @@ import subprocess
 import time
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -51,6 +52,20 @@ def free_ports(count: int = 1, block: int | None = None) -> Iterator[int]:
         except OSError:
             continue
         yield first
+
+
+@contextmanager
+def running_minio(data: Path, address: str, environment: dict[str, str], wrapper: Sequence[str] = ()) -> Iterator["subprocess.Popen[bytes]"]:
+    """A MinIO without its console and update check. Its log is beside `data`."""
+    line, log = [*wrapper, "minio", "server", "--quiet", "--address", address, str(data)], data.parent / f"{data.name}.log"
+    variables = environment | {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
+    with log.open("ab") as output, subprocess.Popen(line, env=variables, stdout=output, stderr=output) as process:
+        try:
+            until("MinIO is ready", lambda: process.poll() is not None or responds(f"http://{address}/minio/health/cluster"))
+            assert process.poll() is None, f"MinIO has exited: {log.read_text()[-500:]}"
+            yield process
+        finally:
+            process.kill()
 
 
 class Server:

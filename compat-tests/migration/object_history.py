@@ -19,7 +19,7 @@ from typing import Any
 
 import boto3  # type: ignore[import-untyped]
 
-from harness import Server, free_ports, responds, until
+from harness import Server, free_ports, running_minio, until
 
 KEY, SECRET = "root-user", "root-password-4711"
 BUCKETS = ["versions", "suspended", "plain", "locked"]
@@ -71,12 +71,9 @@ class Migration:
         self.old, self.new = client(self.source), client(self.server.s3)
 
     def start_minio(self, name: str, address: str) -> subprocess.Popen[bytes]:
-        variables = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
+        variables = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET}
         variables["MINIO_KMS_SECRET_KEY"] = "main:" + base64.b64encode(os.urandom(32)).decode()
-        minio = subprocess.Popen(["minio", "server", self.home / name, "--quiet", "--address", address], env=os.environ | variables)
-        self.stack.callback(self.stack.enter_context(minio).kill)
-        until("MinIO is ready", lambda: responds(f"http://{address}/minio/health/cluster"))
-        return minio
+        return self.stack.enter_context(running_minio(self.home / name, address, os.environ | variables))
 
     def join(self, *arguments: str) -> str:
         token = self.node.command("cluster", "token", *arguments)

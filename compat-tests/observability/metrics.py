@@ -1,21 +1,21 @@
 """metrics.py BIN: starts a server and parses each of its metrics routes, in both formats, with Prometheus' own Python client."""
 
-import json
 import math
 import subprocess
 import sys
 import tempfile
 import urllib.request
 from collections.abc import Iterable
+from pathlib import Path
 
 from prometheus_client import parser as text_parser
 from prometheus_client.metrics_core import Metric
 from prometheus_client.openmetrics import parser as openmetrics_parser
 
+from harness import OPENER, Server, free_ports, until
+
 MINIO_ROUTES = ["/minio/v2/metrics/cluster", "/minio/v2/metrics/node", "/minio/metrics/v3/api/requests", "/minio/prometheus/metrics"]
 OPENMETRICS = "application/openmetrics-text"
-# A proxy from the environment must not receive requests to the loopback address.
-OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def scrape(url: str, media_type: str) -> list[Metric]:
@@ -43,23 +43,22 @@ def check(families: list[Metric]) -> None:
 
 
 def main() -> None:
-    binary = sys.argv[1]
+    binary = str(Path(sys.argv[1]).resolve())
     with tempfile.TemporaryDirectory() as directory:
         data = ["--data-dir", f"{directory}/data"]
-        addresses = ["--s3-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0"]
-        with subprocess.Popen([binary, "server", "--json", "--log", "warn", *data, *addresses], stdout=subprocess.PIPE) as server:
-            try:
-                assert server.stdout is not None
-                ready = json.loads(server.stdout.readline())
-                # Labelled families have samples only after some activity.
-                for command in (["put", "hello"], ["quota", "set", "default", "--bytes", "1000000"]):
-                    subprocess.run([binary, *command, *data], input=b"hello", stdout=subprocess.DEVNULL, check=True)
-                urls = [f"{ready['http']}/metrics", *(ready["s3"] + route for route in MINIO_ROUTES)]
-                for url in urls:
-                    for media_type in (OPENMETRICS, "text/plain"):
-                        check(scrape(url, media_type))
-            finally:
-                server.terminate()
+        server = Server(Path(directory), "minikv", free_ports(), {})
+        server.spawn(binary, *data)
+        try:
+            until("minikv is ready", server.is_ready)
+            # Labelled families have samples only after some activity.
+            for command in (["put", "hello"], ["quota", "set", "default", "--bytes", "1000000"]):
+                subprocess.run([binary, *command, *data], input=b"hello", stdout=subprocess.DEVNULL, check=True)
+            urls = [f"http://{server.http}/metrics", *(f"http://{server.s3}{route}" for route in MINIO_ROUTES)]
+            for url in urls:
+                for media_type in (OPENMETRICS, "text/plain"):
+                    check(scrape(url, media_type))
+        finally:
+            server.kill()
     print(f"{2 * len(urls)} passed, 0 failed: the metrics")
 
 

@@ -15,20 +15,20 @@ from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 
-from harness import Server, free_ports, responds, until
+from harness import Server, free_ports, running_minio, until
 
 from . import anonymous, generate
 from .accounts import Accounts, Caller, put_policy
 from .client import ROOT, Client, Request
 from .generate import Statement
 from .intended import INTENDED, INTENDED_FOR_ANONYMOUS, Difference
-from .providers import Issuer, spawn, start_directory
+from .providers import Issuer, start_directory
 
 DECISIONS_PER_CHANGE = 25
 DECISIONS_PER_BUCKET_POLICY = 10
 IMPORTS = 2
 MAX_FAILURES = 20
-MINIO_SETTINGS = {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off", "GOMAXPROCS": "1"}
+MINIO_SETTINGS = {"GOMAXPROCS": "1"}
 
 
 class Comparison:
@@ -42,8 +42,7 @@ class Comparison:
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(self.home), "MINIO_ROOT_USER": ROOT.name, "MINIO_ROOT_PASSWORD": ROOT.secret}
         self.environment |= issuer.variables | (start_directory(stack, self.home, next(ports)) if has_ldap else {})
         address = f"127.0.0.1:{next(ports)}"
-        spawn(stack, self.home, ["minio", "server", "minio", "--address", address], self.environment | MINIO_SETTINGS)
-        until("MinIO is ready", lambda: responds(f"http://{address}/minio/health/cluster"), 120)
+        stack.enter_context(running_minio(self.home / "minio", address, self.environment | MINIO_SETTINGS))
         self.minio = self.fill(Client("MinIO", address))
         self.minikv = self.fill(Client("minikv", self.start_minikv(stack, "minikv").s3))
         self.accounts = Accounts(random, [self.minio, self.minikv], issuer, has_ldap)

@@ -23,7 +23,7 @@ from unittest import SkipTest
 from boto3.session import Session  # type: ignore[import-untyped]
 from botocore.config import Config  # type: ignore[import-untyped]
 
-from harness import Server, free_ports, poll, responds, until
+from harness import Server, free_ports, poll, running_minio, until
 
 KEY, SECRET, MIB = "root-user", "root-password-4711", 1 << 20
 # MinIO accepts only ASCII in tags.
@@ -52,11 +52,9 @@ class Stores:
         return server
 
     def start_minio(self, name: str, *wrapper: str) -> str:
-        address, console = (f"127.0.0.1:{next(self.ports)}" for _ in range(2))
-        variables = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CI_CD": "1"}
-        line = [*wrapper, "minio", "server", str(self.home / name), "--quiet", "--address", address, "--console-address", console]
-        self.stack.callback(self.stack.enter_context(subprocess.Popen(line, env=self.environment | variables)).kill)
-        until("MinIO is ready", lambda: responds(f"http://{address}/minio/health/cluster"))
+        address = f"127.0.0.1:{next(self.ports)}"
+        variables = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_CI_CD": "1"}
+        self.stack.enter_context(running_minio(self.home / name, address, self.environment | variables, wrapper))
         return address
 
     def mc(self, line: str) -> None:

@@ -10,7 +10,6 @@ import argparse
 import base64
 import os
 import re
-import subprocess
 import sys
 import tempfile
 from collections import Counter
@@ -20,7 +19,7 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
-from harness import Server, free_ports, responds, until
+from harness import Server, free_ports, running_minio, until
 
 from .client import ACCESS_KEY, SECRET_KEY, Client, Request
 from .fixtures import fill, summary
@@ -28,7 +27,7 @@ from .intended import INTENDED, Difference, explain
 from .samples import SAMPLES, Sample
 from .spellings import Change, Variation, variations
 
-MINIO_SETTINGS = {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off", "GOMAXPROCS": "1", "MINIO_KMS_SECRET_KEY": f"key:{base64.b64encode(bytes(32)).decode()}"}
+MINIO_SETTINGS = {"GOMAXPROCS": "1", "MINIO_KMS_SECRET_KEY": f"key:{base64.b64encode(bytes(32)).decode()}"}
 
 
 class Outcome(NamedTuple):
@@ -40,13 +39,12 @@ class Outcome(NamedTuple):
 def start(stack: ExitStack, binary: str) -> tuple[Client, Client]:
     home, ports = Path(stack.enter_context(tempfile.TemporaryDirectory())), free_ports()
     environment = {"PATH": os.environ["PATH"], "HOME": str(home), "MINIO_ROOT_USER": ACCESS_KEY, "MINIO_ROOT_PASSWORD": SECRET_KEY}
-    address, log = f"127.0.0.1:{next(ports)}", stack.enter_context((home / "minio.log").open("wb"))
-    minio = subprocess.Popen(["minio", "server", "minio", "--address", address], cwd=home, env=environment | MINIO_SETTINGS, stdout=log, stderr=log)
-    stack.callback(stack.enter_context(minio).kill)
+    address = f"127.0.0.1:{next(ports)}"
+    stack.enter_context(running_minio(home / "minio", address, environment | MINIO_SETTINGS))
     minikv = Server(home, "minikv", ports, environment)
     stack.callback(minikv.kill)
     minikv.spawn(binary, "--data-dir", "minikv")
-    until("both servers are ready", lambda: minikv.is_ready() and responds(f"http://{address}/minio/health/cluster"))
+    until("minikv is ready", minikv.is_ready)
     servers = Client("MinIO", address), Client("minikv", minikv.s3)
     for server in servers:
         fill(server)
