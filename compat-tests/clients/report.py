@@ -6,7 +6,6 @@ RESULTS has one line per check: client, scheme, check, "ok" or "FAIL", reason. V
 name and its version output. Fields are separated by tabs.
 """
 
-import datetime
 import pathlib
 import re
 import sys
@@ -62,7 +61,7 @@ def passed(rows: list[Row], client: str, scheme: str) -> str:
     return f"{outcomes.count('ok')} of {len(outcomes)}" if outcomes else "not tested"
 
 
-def page(rows: list[Row], versions: dict[str, str], day: datetime.date) -> str:
+def page(rows: list[Row], versions: dict[str, str]) -> str:
     promises = len({(row.client, row.promise) for row in rows})
     lines = [
         "# Client compatibility",
@@ -70,7 +69,7 @@ def page(rows: list[Row], versions: dict[str, str], day: datetime.date) -> str:
         "`compat-tests/clients/report.py` generates this page.",
         "",
         f"{len(versions)} clients run {promises} checks with their default settings and checksums.",
-        f"Checks passed in the run of {day}:",
+        "Checks passed:",
         "",
         "| Client | Version | HTTP | HTTPS |",
         "|---|---|---|---|",
@@ -89,8 +88,7 @@ def page(rows: list[Row], versions: dict[str, str], day: datetime.date) -> str:
 def main(results: str, versions: str) -> None:
     rows = [Row(*row) for row in fields(results, 5)]
     said = {client: words for client, words in fields(versions, 2)}
-    day = datetime.date.fromtimestamp(pathlib.Path(results).stat().st_mtime)
-    print(page(rows, said, day), end="")
+    print(page(rows, said), end="")
 
 
 if __name__ == "__main__":

@@ -71,8 +71,7 @@ documented! {
         pub data_dir: PathBuf,
         /// Directories, one per disk, that store large objects with erasure coding. `/mnt/d{1...6}` stands for six directories.
         ///
-        /// Uploads of more than 4 MiB go straight to the drives. Others over 64 KiB move there in the background, and smaller ones follow when the
-        /// data directory is about two thirds full. An empty directory is formatted at its first use, unless a known drive is missing. See docs/drives.md.
+        /// An empty directory is formatted at its first use, unless a known drive is missing. See docs/drives.md.
         pub drives: Vec<String>,
         /// Number of parity fragments, which is the number of drives that may fail; 0 chooses it from the number of drives and nodes.
         ///
