@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use minikv_core::env::disk::Disk;
-use minikv_sim::{Fault, PowerCut, run};
+use minikv_sim::{Fault, Op, OpKind, PowerCut, run};
 
 use super::*;
 
@@ -74,14 +74,17 @@ async fn crash_in_first_round(stride: usize) {
     }
 }
 
+fn is_standby(disk: &SimDisk) -> bool {
+    StandbyStatus::read(disk, "/data".as_ref())
+        .unwrap()
+        .is_some()
+}
+
 async fn crash_in_promotion(stride: usize) {
     let sites = with_changes().await;
     let disk = sites.disk.after_kill();
     for mut disk in crash_states(&disk, stride, sites.promote(&disk)).await {
-        if StandbyStatus::read(&disk, "/data".as_ref())
-            .unwrap()
-            .is_some()
-        {
+        if is_standby(&disk) {
             assert!(Node::start(disk.env(), standby_options()).await.is_err());
             try_promote(&disk).await.unwrap();
             disk = disk.after_power_cut(&PowerCut::None);
@@ -112,6 +115,49 @@ async fn fault_in_round(stride: usize) {
         let disk = disk.after_power_cut(&PowerCut::None);
         sites.promote(&disk).await;
         check_served(&disk, 1).await;
+    }
+}
+
+/// Fails each selected operation of a promotion, repeats the promotion, and cuts the power.
+async fn fault_in_promotion(fault: Fault, is_selected: impl Fn(&Op) -> bool) {
+    let sites = with_changes().await;
+    let standby = sites.disk.after_kill();
+    let (intact, mut failures) = (standby.after_kill(), 0);
+    try_promote(&intact).await.unwrap();
+    for op in intact.history().into_iter().filter(is_selected) {
+        println!("{fault:?} at {op:?}");
+        let disk = standby.after_kill();
+        disk.fail_at(op.number, fault);
+        failures += u32::from(try_promote(&disk).await.is_err());
+        let mut disk = disk.after_kill();
+        // If the last fsync failed, the power cut brings the standby's marker back.
+        for _ in 0..2 {
+            if is_standby(&disk) {
+                try_promote(&disk).await.unwrap();
+            }
+            disk = disk.after_power_cut(&PowerCut::None);
+        }
+        assert_eq!(sites.matching_hold(&disk).await, 0);
+        check_served(&disk, 0).await;
+    }
+    assert!(failures > 0);
+}
+
+#[test]
+fn promotion_that_is_repeated_after_a_failed_fsync_survives_a_power_cut() {
+    run(
+        1,
+        fault_in_promotion(Fault::Eio, |op| {
+            op.kind == OpKind::SyncDir && op.path.ends_with("data")
+        }),
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn promotion_may_get_a_disk_error_at_every_step() {
+    for fault in [Fault::Eio, Fault::Enospc] {
+        run(1, fault_in_promotion(fault, |_| true));
     }
 }
 

@@ -78,6 +78,10 @@ pub fn promote(
             if marker.promotion.and_then(|it| cluster_id(&it.cluster)) != Some(node.cluster) {
                 return Err(StandbyError::NotStandby(dir.clone()));
             }
+            // If the fsync of the identity's first copy failed, only writing it again makes it
+            // durable. `open` does that, because the second copy is then missing.
+            let newest = options.newest_version;
+            identity::open(disk, dir, node.data_groups, None, &[], newest).await?;
             return remove_standby_files(disk, dir).await.map(|()| status);
         }
         let mut standby = Standby::open_locked(&env, options, marker, lock).await?;
