@@ -1,5 +1,6 @@
 //! Schedules of snapshots: their pace, their failures, and the space that rotation frees.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +31,25 @@ async fn schedule(kv: &Kv, bucket: &Bucket, every_seconds: u64, keep: u32) {
     )
     .await
     .unwrap();
+}
+
+#[test]
+fn schedule_keeps_only_the_newest_snapshots() {
+    Sim::new(1).run(async {
+        let world = start(&disk(), &small_options()).await;
+        let kv = world.node.kv();
+        let bucket = versioned_bucket(&kv).await.unwrap();
+        schedule(&kv, &bucket, 5, 3).await;
+        // Names are times, so they sort by age.
+        let (mut seen, mut kept) = (BTreeSet::new(), Vec::new());
+        for _ in 0..45 {
+            sleep_secs(1).await;
+            kept = names(&kv, &bucket).await;
+            seen.extend(kept.clone());
+        }
+        assert!(seen.len() >= 6, "{seen:?}");
+        assert_eq!(kept, Vec::from_iter(seen).last_chunk::<3>().unwrap());
+    });
 }
 
 #[test]
