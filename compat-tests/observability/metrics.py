@@ -47,9 +47,10 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         data = ["--data-dir", f"{directory}/data"]
         server = Server(Path(directory), "minikv", free_ports(), {})
-        server.spawn(binary, *data)
+        server.spawn(binary, "--json", *data)
         try:
-            until("minikv is ready", server.is_ready)
+            # The banner means that the data directory has the addresses that commands use.
+            until("minikv is ready", lambda: server.is_ready() and '"version"' in server.log.read_text())
             # Labelled families have samples only after some activity.
             for command in (["put", "hello"], ["quota", "set", "default", "--bytes", "1000000"]):
                 subprocess.run([binary, *command, *data], input=b"hello", stdout=subprocess.DEVNULL, check=True)
