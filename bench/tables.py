@@ -1,4 +1,4 @@
-"""Prints the main tables of docs/performance.md, and the machine that they were measured on.
+"""Prints the main tables of docs/reference/performance.md, and the machine that they were measured on.
 
 Run `cargo build --release -p minikv -p s3load` first. minikv is compared with those of `minio`, `garage`, `versitygw` and `etcd`
 that are in PATH. Needs root for loop devices, the grpcio package, 15 GiB of temporary space, and an otherwise idle machine.

@@ -3,14 +3,14 @@
 #
 #   compat-tests/run.sh [CLIENT...]   the given clients, or the default set: aws CLI, boto3, rclone, mc, gRPC
 #   compat-tests/run.sh --full        all clients; one that is not installed counts as a failure;
-#                                     writes the summary to docs/compat.md and each result to compat-tests/results.tsv
+#                                     writes the summary to docs/reference/compat.md and each result to compat-tests/results.tsv
 #   compat-tests/run.sh --cluster [CLIENT...]   the default set over http, with three nodes. The clients use one node; the other two are
 #                                     continuously killed and restarted in turn
 #   compat-tests/run.sh --five-nodes [CLIENT...]   the default set over http, through a gateway in front of five nodes with three replicas,
 #                                     so that no process hosts every group. Also fails if a background job does
 #   compat-tests/run.sh --user [CLIENT...]   run as an ordinary user instead of root. The user has its own tenant and the policy
 #                                     `readwrite`. No client needs root: only the commands that create users, set quotas or run the server do
-#   compat-tests/run.sh --proxy NAME [CLIENT...]   through nginx, traefik, caddy or haproxy, which terminates TLS as in docs/proxies.md
+#   compat-tests/run.sh --proxy NAME [CLIENT...]   through nginx, traefik, caddy or haproxy, which terminates TLS as in docs/operations/proxies.md
 #
 # A CLIENT is a directory in clients/, or one of s3_api/signatures, network/signed-headers, migration/from-minio and replication/to-minio, without its parent.
 # Runs over both http and https (with --tls auto), unless SCHEME=http or SCHEME=https is set.
@@ -277,8 +277,8 @@ if [ "$failed" -gt 0 ]; then
 fi
 if [ $full = yes ] && [ $# -eq 0 ] && [ "${#schemes[@]}" -eq 2 ]; then
   python3 "$here/clients/report.py" "$RESULTS" "$scratch/versions.tsv" >"$scratch/compat.md" || exit 1
-  cp "$scratch/compat.md" "$here/../docs/compat.md"
-  echo "summary: docs/compat.md"
+  cp "$scratch/compat.md" "$here/../docs/reference/compat.md"
+  echo "summary: docs/reference/compat.md"
 fi
 [ $full = no ] || echo "each promise: $(realpath --relative-to "$PWD" "$RESULTS")"
 echo "$passed passed, $failed failed, $skipped skipped"

@@ -8,7 +8,7 @@
 #
 #   docker/files.sh BINARY DIR && docker build -f docker/Dockerfile --target packed -t minikv DIR
 #
-# The variant with a shell and curl, for compose files that were written for MinIO (docs/from-minio.md):
+# The variant with a shell and curl, for compose files that were written for MinIO (docs/guides/from-minio.md):
 #
 #   docker build -f docker/Dockerfile --target shell -t minikv:shell .
 #   docker/files.sh BINARY DIR && docker/shell-files.sh DIR && docker build -f docker/Dockerfile --target packed-shell -t minikv:shell DIR

@@ -1,4 +1,4 @@
-# Adds a backup every six hours to a single node (docs/backup.md):
+# Adds a backup every six hours to a single node (docs/operations/backup.md):
 #
 #   sudo install -d -o 65532 -g 65532 /mnt/backup/minikv
 #   BACKUP_DIR=/mnt/backup/minikv docker compose -f docker/compose.yaml -f docker/compose.backup.yaml up -d --build

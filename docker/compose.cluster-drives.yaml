@@ -1,4 +1,4 @@
-# Gives each node of compose.cluster.yaml three drives (docs/drives.md):
+# Gives each node of compose.cluster.yaml three drives (docs/operations/drives.md):
 #
 #   docker compose -f docker/compose.cluster.yaml -f docker/compose.cluster-drives.yaml up -d --build --wait
 #   docker compose -f docker/compose.cluster.yaml exec node-1 minikv erasure status

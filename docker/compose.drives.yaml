@@ -1,4 +1,4 @@
-# Gives the node of compose.yaml four drives (docs/drives.md):
+# Gives the node of compose.yaml four drives (docs/operations/drives.md):
 #
 #   docker compose -f docker/compose.yaml -f docker/compose.drives.yaml up -d --build
 #   docker compose -f docker/compose.yaml exec minikv minikv drive ls

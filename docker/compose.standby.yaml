@@ -1,4 +1,4 @@
-# Runs the single node as a standby of a store on another machine (docs/standby.md). The volume must be new.
+# Runs the single node as a standby of a store on another machine (docs/operations/standby.md). The volume must be new.
 #
 #   export STANDBY_PRIMARY=https://HOST:9001 STANDBY_CA=$PWD/ca.pem MINIKV_ROOT_ACCESS_KEY=... MINIKV_ROOT_SECRET_KEY=...
 #   export COMPOSE_FILE=docker/compose.yaml:docker/compose.standby.yaml

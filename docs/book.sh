@@ -22,11 +22,13 @@ trap 'rm -r "$work"' EXIT
 mkdir "$work/src"
 cd "$root"
 cp -rL --parents ./*.md docs docker proto/minikv packaging/helm/minikv/values.yaml "$work/src"
-grep -oP '\]\(\.\./\K[^)]+\.rs' docs/reliability.md | sort -u | xargs cp --parents -t "$work/src"
+grep -oP '\]\(\.\./\.\./\K[^)]+\.rs' docs/internals/reliability.md | sort -u | xargs cp --parents -t "$work/src"
 cp docs/book.toml "$work"
-sed 's|](|](docs/|; s|](docs/\.\./|](|' docs/SUMMARY.md >"$work/src/SUMMARY.md"
-for page in $(cd docs && find . -name '*.md' ! -name SUMMARY.md -printf '%P\n'); do
-  grep -qF "]($page)" docs/SUMMARY.md || { echo "error: docs/$page is missing from docs/SUMMARY.md" >&2; exit 1; }
+# The sidebar is the index without its descriptions. The index is also a page, after the introduction.
+sed -e 's|^## |# |; s|\.md): .*|.md)|; s|](|](docs/|; s|](docs/\.\./|](|' \
+  -e '/^\[Introduction]/a [All pages](docs/README.md)' docs/README.md >"$work/src/SUMMARY.md"
+for page in $(cd docs && find . -name '*.md' ! -path ./README.md -printf '%P\n'); do
+  grep -qF "]($page)" docs/README.md || { echo "error: docs/$page is missing from docs/README.md" >&2; exit 1; }
 done
 MDBOOK_LOG=warn mdbook build --dest-dir "$out" "$work"
 # index.html and print.html repeat other pages.

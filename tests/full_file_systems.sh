@@ -55,7 +55,7 @@ compact() { # Compaction borrows reserved space for a checkpoint.
     "$binary" compact --data-dir "$disk/data" >/dev/null || fail "compact on the full disk"
     return
   fi
-  # A full btrfs may reject both the rewrite of credentials.toml and the checkpoint: docs/operations.md.
+  # A full btrfs may reject both the rewrite of credentials.toml and the checkpoint: docs/operations/server.md.
   local output
   output=$("$binary" compact --data-dir "$disk/data" --http-endpoint "http://127.0.0.1:$((port + 1))" 2>&1) ||
     [[ $output == *"No space left on device"* ]] || fail "compact on the full disk: $output"

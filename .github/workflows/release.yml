@@ -1,4 +1,4 @@
-# Builds, tests and publishes a release when its tag is pushed. See docs/releases.md.
+# Builds, tests and publishes a release when its tag is pushed. See docs/internals/releases.md.
 name: release
 on:
   push:

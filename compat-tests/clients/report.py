@@ -1,4 +1,4 @@
-"""Prints docs/compat.md, the summary of a full run; `compat-tests/run.sh --full` calls it.
+"""Prints docs/reference/compat.md, the summary of a full run; `compat-tests/run.sh --full` calls it.
 
     report.py RESULTS VERSIONS
 

@@ -31,7 +31,7 @@ def run(script: str, fails: bool = False) -> str:
 
 
 def follow(words: str) -> None:
-    (block,) = (block for block in re.findall(r"```sh\n(.*?)```", (ROOT / "docs/kubernetes.md").read_text(), re.DOTALL) if words in block)
+    (block,) = (block for block in re.findall(r"```sh\n(.*?)```", (ROOT / "docs/operations/kubernetes.md").read_text(), re.DOTALL) if words in block)
     run(block)
 
 

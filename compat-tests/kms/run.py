@@ -1,4 +1,4 @@
-"""Tests key management with real servers, and runs the examples of docs/key-management.md.
+"""Tests key management with real servers, and runs the examples of docs/operations/key-management.md.
 
 Usage: PYTHONPATH=compat-tests python -m kms.run BINARY [TEST...]. Requires vault, openssl, strace, zstd and boto3.
 """

@@ -13,7 +13,7 @@ from harness import until
 from manual.examples import CERTIFICATE
 from manual.shell import block
 
-PAGE = "key-management.md"
+PAGE = "operations/key-management.md"
 
 
 class Vault:

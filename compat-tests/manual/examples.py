@@ -1,4 +1,4 @@
-"""Runs the shell examples of the README and of every page before "Reference" in docs/SUMMARY.md.
+"""Runs the shell examples of the README and of every page before "Reference" in docs/README.md.
 
 Each block must be run by a scenario below, or be listed with the reason why it is not.
 Requires the AWS CLI, curl, jq, openssl and slapd.
@@ -29,34 +29,34 @@ from manual.shell import DOCS, PORTS, RAN, TIMEOUT, Machine, block, blocks, mach
 README = "../README.md"
 # These tests run every shell block of their page.
 PAGES_RUN_ELSEWHERE = {
-    "cli-guide.md": "gateway/tests/everyday_commands.rs",
-    "key-management.md": "compat-tests/kms/run.py",
-    "kv.md": "gateway/tests/kv/manual.rs",
-    "snapshots.md": "gateway/tests/bucket_snapshots.rs",
-    "websites.md": "gateway/tests/website.rs",
+    "guides/cli-guide.md": "gateway/tests/everyday_commands.rs",
+    "operations/key-management.md": "compat-tests/kms/run.py",
+    "guides/kv.md": "gateway/tests/kv/manual.rs",
+    "operations/snapshots.md": "gateway/tests/bucket_snapshots.rs",
+    "guides/websites.md": "gateway/tests/website.rs",
 }
 # A page, text that identifies one of its blocks, and the reason.
 EXCLUDED = [
     (README, "cargo run", "builds the binary under test"),
-    ("notifications.md", "target add hooks", "run by gateway/tests/notify/manual.rs"),
-    ("notifications.md", "target add events", "run by gateway/tests/notify/brokers.rs"),
-    *(("sso.md", marker, "run by sso/keycloak_and_samba.py") for marker in ["kcadm.sh", "realms/corp", "samba-tool", "idp add ad"]),
-    ("replication.md", "site add", "run by gateway/tests/replication/manual.rs"),
-    ("import.md", "xl.meta", "needs MinIO; see migration/source_changes.py"),
-    ("from-minio.md", "mc mirror", "needs MinIO; see migration/from-minio/run.sh"),
-    ("from-minio.md", "rclone sync", "needs MinIO; see migration/from-minio/run.sh"),
-    ("from-minio.md", "--iam --dry-run", "needs MinIO"),
-    ("from-minio.md", "iam export", "needs MinIO"),
-    ("operations.md", "packaging/build.sh", "builds and installs a system package"),
-    ("operations.md", "alias minikv-as", "needs systemd"),
-    ("operations.md", "before-upgrade", "needs systemd, and installs a system package"),
-    ("operations.md", "journalctl", "needs systemd"),
-    ("operations.md", "docker/files.sh", "needs Docker; see compat-tests/containers/run.sh"),
-    ("operations.md", "docker compose", "needs Docker; see compat-tests/containers/run.sh"),
-    ("kubernetes.md", "helm install", "needs Kubernetes and a registry"),
-    *(("kubernetes.md", marker, "run by helm/scaling.py") for marker in ["replicas=5", "replicas=3", "delete pvc", "--cascade=orphan"]),
-    ("from-minio.md", "docker build", "needs Docker and a registry"),
-    ("drives.md", "http://host", "needs four host names, and listens on all interfaces"),
+    ("guides/notifications.md", "target add hooks", "run by gateway/tests/notify/manual.rs"),
+    ("guides/notifications.md", "target add events", "run by gateway/tests/notify/brokers.rs"),
+    *(("guides/sso.md", marker, "run by sso/keycloak_and_samba.py") for marker in ["kcadm.sh", "realms/corp", "samba-tool", "idp add ad"]),
+    ("guides/replication.md", "site add", "run by gateway/tests/replication/manual.rs"),
+    ("guides/import.md", "xl.meta", "needs MinIO; see migration/source_changes.py"),
+    ("guides/from-minio.md", "mc mirror", "needs MinIO; see migration/from-minio/run.sh"),
+    ("guides/from-minio.md", "rclone sync", "needs MinIO; see migration/from-minio/run.sh"),
+    ("guides/from-minio.md", "--iam --dry-run", "needs MinIO"),
+    ("guides/from-minio.md", "iam export", "needs MinIO"),
+    ("operations/server.md", "packaging/build.sh", "builds and installs a system package"),
+    ("operations/server.md", "alias minikv-as", "needs systemd"),
+    ("operations/server.md", "before-upgrade", "needs systemd, and installs a system package"),
+    ("operations/server.md", "journalctl", "needs systemd"),
+    ("operations/server.md", "docker/files.sh", "needs Docker; see compat-tests/containers/run.sh"),
+    ("operations/server.md", "docker compose", "needs Docker; see compat-tests/containers/run.sh"),
+    ("operations/kubernetes.md", "helm install", "needs Kubernetes and a registry"),
+    *(("operations/kubernetes.md", marker, "run by helm/scaling.py") for marker in ["replicas=5", "replicas=3", "delete pvc", "--cascade=orphan"]),
+    ("guides/from-minio.md", "docker build", "needs Docker and a registry"),
+    ("operations/drives.md", "http://host", "needs four host names, and listens on all interfaces"),
 ]
 SECRET = "k7Qw2-secret-for-one-run"
 CERTIFICATE = (
@@ -113,25 +113,25 @@ def readme(node: Machine, with_drives: Machine, *_: Machine) -> None:
 
 
 def first_steps_and_troubleshooting(node: Machine, *_: Machine) -> None:
-    expect("\nhello\n", node.follow("first-steps.md"))
-    node.follow("troubleshooting.md")
+    expect("\nhello\n", node.follow("guides/first-steps.md"))
+    node.follow("operations/troubleshooting.md")
 
 
 def access_control(node: Machine, *_: Machine) -> None:
     node.start()
-    node.write("public.json", block("access.md", '"Action": "s3:GetObject"', "json"))
-    node.write("home.json", block("access.md", "home/", "json"))
+    node.write("public.json", block("guides/access.md", '"Action": "s3:GetObject"', "json"))
+    node.write("home.json", block("guides/access.md", "home/", "json"))
     node.values = {"curl ": "curl --fail "}
-    expect("SessionToken", node.follow("access.md"))
+    expect("SessionToken", node.follow("guides/access.md"))
     expect("hello", node.run("curl localhost:9000/photos/a.jpg"))
 
 
 def declared_state_and_rewind(node: Machine, *_: Machine) -> None:
     node.start()
-    node.write("state.toml", block("apply.md", "[[buckets]]", "toml"))
-    node.follow("apply.md")
+    node.write("state.toml", block("guides/apply.md", "[[buckets]]", "toml"))
+    node.follow("guides/apply.md")
     node.run("minikv put photos/a README.md --access-key APPKEY --secret-key $APP_SECRET_KEY")
-    expect("1 restored, 1 deleted", node.follow("rewind.md"))
+    expect("1 restored, 1 deleted", node.follow("operations/rewind.md"))
     expect("good", node.run("minikv get reports/2026/a.txt"))
 
 
@@ -148,20 +148,20 @@ def openid_connect(node: Machine, pod: Machine, *_: Machine) -> None:
     node.start("SSL_CERT_FILE=ca.crt minikv server")
     node.write("secret.txt", SECRET)
     node.values = {"https://id.example.org": issuer, "https://kubernetes.default.svc.cluster.local": issuer}
-    node.follow("sso.md", "corp:engineers", "idp add pods")
+    node.follow("guides/sso.md", "corp:engineers", "idp add pods")
 
     claims = {"iss": issuer, "aud": "minikv", "sub": "system:serviceaccount:prod:app", "exp": int(time.time()) + 3600}
     token = ".".join(encode(json.dumps(part).encode()) for part in [{"alg": "RS256", "kid": "1"}, claims])
     node.run(f"printf %s {token} | openssl dgst -sha256 -sign key.pem -out signature")
     pod.write("token", f"{token}.{encode((node.home / 'signature').read_bytes())}")
     pod.values = {"https://storage.example.org": "http://10.0.0.1", "/var/run/secrets/tokens/minikv": "token"}
-    pod.follow("sso.md", "AWS_ROLE_ARN")
+    pod.follow("guides/sso.md", "AWS_ROLE_ARN")
     pod.run("aws s3 cp README.md s3://demo/")
 
 
 def ldap(node: Machine, *_: Machine) -> None:
     if not Path("/usr/sbin/slapd").exists():
-        RAN.update(("sso.md", block("sso.md", marker)) for marker in ["idp add dir", "session ls"])
+        RAN.update(("guides/sso.md", block("guides/sso.md", marker)) for marker in ["idp add dir", "session ls"])
         raise SkipTest("slapd is not installed")
     base = "dc=example,dc=org"
     person = f"objectClass: person\nsn: test\nuserPassword: {SECRET}"
@@ -185,91 +185,91 @@ def ldap(node: Machine, *_: Machine) -> None:
     node.start("SSL_CERT_FILE=ca.crt minikv server")
     node.values = {"ldap.example.org": node.address(5), "minikv login": "<password.txt minikv login"}
     as_root = node.variables
-    node.follow("sso.md", "idp add dir")
+    node.follow("guides/sso.md", "idp add dir")
     expect("alice", node.run("minikv whoami"))
     node.variables = as_root
-    expect("alice", node.follow("sso.md", "session ls"))
+    expect("alice", node.follow("guides/sso.md", "session ls"))
 
 
 def imports_and_backups(node: Machine, other: Machine, *_: Machine) -> None:
     other.values = {"...": SECRET}
-    other.follow("from-minio.md", "MINIO_ROOT_USER")
+    other.follow("guides/from-minio.md", "MINIO_ROOT_USER")
     other.run("minikv bucket create vault --data-dir /data && minikv put vault/a README.md --data-dir /data")
     node.values = dict.fromkeys(["https://minio.example.org:9000", "http://minio:9000", "https://s3.eu-central-1.amazonaws.com"], "http://10.0.0.2:9000")
     node.values |= {"ACCESS_KEY=...": "ACCESS_KEY=operator", "=KEY": "=operator", "=...": f"={SECRET}", "=SECRET": f"={SECRET}"}
     node.start()
-    node.follow("import.md", "--dry-run")
-    node.follow("from-minio.md", "MINIKV_FROM_ACCESS_KEY")
-    node.follow("backup.md", "--verify", "s3://vault")
+    node.follow("guides/import.md", "--dry-run")
+    node.follow("guides/from-minio.md", "MINIKV_FROM_ACCESS_KEY")
+    node.follow("operations/backup.md", "--verify", "s3://vault")
     node.stop()
-    node.follow("backup.md", "/srv/minikv")
+    node.follow("operations/backup.md", "/srv/minikv")
     expect("hello", node.run("minikv get vault/a --data-dir /srv/minikv"))
 
 
 def standby_takes_over(primary: Machine, standby: Machine, *_: Machine) -> None:
-    primary.follow("standby.md", "--tls auto")
+    primary.follow("operations/standby.md", "--tls auto")
     primary.run(f"minikv put demo/a README.md && cp minikv-data/tls/ca.pem {standby.home}")
     access, secret = re.findall(r"key +(\S+)", primary.run("minikv credentials show"))
     standby.values = {"ACCESS_KEY=...": f"ACCESS_KEY={access}", "SECRET_KEY=...": f"SECRET_KEY={secret}"}
-    standby.follow("standby.md", "--follow")
+    standby.follow("operations/standby.md", "--follow")
     primary.wait_for("minikv status | grep 'west is .* behind'")
-    expect("ago", standby.follow("standby.md", "minikv status"))
+    expect("ago", standby.follow("operations/standby.md", "minikv status"))
     primary.stop()
     standby.stop()
     standby.run("unset MINIKV_ROOT_ACCESS_KEY MINIKV_ROOT_SECRET_KEY")
-    standby.follow("standby.md", "--promote")
+    standby.follow("operations/standby.md", "--promote")
     expect("hello", standby.run(f"AWS_ACCESS_KEY_ID={access} AWS_SECRET_ACCESS_KEY={secret} aws s3 cp s3://demo/a -"))
 
 
 def service_maintenance(node: Machine, *_: Machine) -> None:
     node.run(f"{CERTIFICATE} && mkdir -p /etc/minikv && cp key.pem /etc/minikv && cp ca.crt /etc/minikv/cert.pem")
     node.values = {"minikv-as": "minikv", '"..."': f'"{SECRET}"', "mnt/old-disk": "var/lib/minikv"}
-    node.write("minikv.toml", node.localize("".join(blocks("operations.md", "toml"))))
+    node.write("minikv.toml", node.localize("".join(blocks("operations/server.md", "toml"))))
     node.variables |= {"MINIKV_DATA_DIR": f"{node.home}/var/lib/minikv", "SSL_CERT_FILE": "ca.crt"}
     node.start("minikv server --config minikv.toml")
     node.run("minikv bucket create photos && minikv put photos/a README.md")
-    node.follow("operations.md", "minikv status", "key rotate", "minikv verify", "./photos\n")
+    node.follow("operations/server.md", "minikv status", "key rotate", "minikv verify", "./photos\n")
     node.stop()
     node.run("cmp README.md photos/a && rm -r photos")
-    node.follow("operations.md", "--stopped")
+    node.follow("operations/server.md", "--stopped")
     node.run("cmp README.md photos/a")
-    node.follow("damage.md", "--accept-loss")
+    node.follow("operations/damage.md", "--accept-loss")
 
 
 def traces(node: Machine, *_: Machine) -> None:
     posted = serve(node, {}, tls=False)
     node.values = {"127.0.0.1:4318": node.address(5)}
     node.variables["OTEL_BSP_SCHEDULE_DELAY"] = "100"
-    node.follow("traces.md", "--otlp-endpoint")
+    node.follow("operations/traces.md", "--otlp-endpoint")
     request = re.findall(r"<RequestId>(\w+)", node.run("curl -s localhost:9000/demo/a"))[0]
     node.wait_for(f"minikv explain {request} | grep AccessDenied")
     until("a trace arrives", lambda: "/v1/traces" in posted, TIMEOUT)
 
 
 def six_drives_with_tls_are_repaired_and_restored(node: Machine, *_: Machine) -> None:
-    expect("4+2", node.follow("production.md"))
+    expect("4+2", node.follow("operations/production.md"))
     node.run("mv /mnt/d3 dead && mkdir /mnt/d3 && minikv drive ls")
-    node.follow("drives.md", "drive replace")
+    node.follow("operations/drives.md", "drive replace")
     node.wait_for("minikv erasure status --json | jq -e '.degraded_bytes == 0 and (.drives | map(select(.fragments > 0).id)) == [1, 2, 4, 5, 6, 7]'")
-    node.follow("drives.md", "drive add")
+    node.follow("operations/drives.md", "drive add")
     node.stop()
     node.run("rm -r /mnt/d{1..7} && mkdir /mnt/d{1..6}")
     node.values = {"minikv server": "minikv server --tls auto"}
-    node.follow("backup.md", "/mnt/d{1...6}")
+    node.follow("operations/backup.md", "/mnt/d{1...6}")
     node.run('eval "$(minikv env)" && aws s3 cp s3://demo/sample - | cmp - sample')
 
 
 def drive_layouts(separate: Machine, mirrored: Machine, *_: Machine) -> None:
-    separate.follow("drives.md", "server --data-dir /ssd")
+    separate.follow("operations/drives.md", "server --data-dir /ssd")
     separate.run("export MINIKV_DATA_DIR='/ssd/minikv'")
-    separate.follow("drives.md", "snapshot set")
+    separate.follow("operations/drives.md", "snapshot set")
     separate.run("minikv drive snapshot set --interval 1s && minikv put demo/a README.md")
     separate.wait_for("minikv erasure status --json | jq -e '.snapshots | .copies == 1 and .lag_seconds == 0'")
     separate.stop()
     separate.run("rm -r /ssd/minikv")
-    separate.follow("drives.md", "snapshot restore", "server --data-dir /ssd")
+    separate.follow("operations/drives.md", "snapshot restore", "server --data-dir /ssd")
     expect("hello", separate.run("minikv get demo/a"))
-    mirrored.follow("drives.md", "server '/mnt")
+    mirrored.follow("operations/drives.md", "server '/mnt")
 
 
 def readme_cluster(node: Machine, *_: Machine) -> None:
@@ -277,35 +277,35 @@ def readme_cluster(node: Machine, *_: Machine) -> None:
 
 
 def cluster_on_one_machine(node: Machine, *_: Machine) -> None:
-    node.follow("cluster.md", "dev-cluster", "kill -9")
+    node.follow("operations/cluster.md", "dev-cluster", "kill -9")
 
 
 def cluster_is_joined_and_recovered(first: Machine, second: Machine, third: Machine, gateway: Machine, *_: Machine) -> None:
-    token = re.findall(r"--join (\S+)@", first.follow("cluster.md", "--advertise-addr 10.0.0.1"))[0]
+    token = re.findall(r"--join (\S+)@", first.follow("operations/cluster.md", "--advertise-addr 10.0.0.1"))[0]
     first.run("minikv put demo/a README.md")
     for node in [second, third]:
         node.values = {"TOKEN": token}
-        node.follow("cluster.md", "TOKEN@10.0.0.1:9002\n")
+        node.follow("operations/cluster.md", "TOKEN@10.0.0.1:9002\n")
     first.wait_for(SETTLED)
-    gateway.values = {"TOKEN": re.findall(r"--join (\S+)@", first.follow("cluster.md", "token --role gateway"))[0]}
-    gateway.follow("cluster.md", "server --role gateway")
-    first.follow("cluster.md", "maintenance")
+    gateway.values = {"TOKEN": re.findall(r"--join (\S+)@", first.follow("operations/cluster.md", "token --role gateway"))[0]}
+    gateway.follow("operations/cluster.md", "server --role gateway")
+    first.follow("operations/cluster.md", "maintenance")
     for node in [gateway, second, third]:
         node.stop()
-    first.follow("cluster.md", "cluster recover")
+    first.follow("operations/cluster.md", "cluster recover")
     first.wait_for("minikv get demo/a | cmp - README.md")
 
 
 def cluster_forms_without_a_token(*nodes: Machine) -> None:
     for node in nodes[:3]:
         node.values = {"...": SECRET, "10.0.0.2:9002": node.address(2)}
-        node.follow("cluster.md", "--initial-nodes", wait=False)
+        node.follow("operations/cluster.md", "--initial-nodes", wait=False)
     nodes[0].wait_for("curl -sf localhost:9001/readyz")
     nodes[0].wait_for(SETTLED)
 
 
 def every_block_is_run_or_excluded(*_: Machine) -> None:
-    summary, _reference = (DOCS / "SUMMARY.md").read_text(encoding="utf-8").split("# Reference")
+    summary, _reference = (DOCS / "README.md").read_text(encoding="utf-8").split("## Reference")
     pages = set(re.findall(r"\]\((.*?)\)", summary)) - PAGES_RUN_ELSEWHERE.keys()
     excluded = {(page, block(page, marker)) for page, marker, _reason in EXCLUDED}
     missed = {(page, text) for page in pages for text in blocks(page)} - RAN - excluded

@@ -198,7 +198,7 @@ def omissions_cause_warnings(m: Migration) -> None:
     for options in [["--dry-run"], [], ["--no-settings"]]:
         text = bucket.run(*options)["stderr"]
         assert all(text.count(words) == 1 for words in ["exclusion of tmp/", "exclusion of folders", "x-minio-meta", "hides"]), text
-    manual = (Path(__file__).parents[2] / "docs/import.md").read_text()
+    manual = (Path(__file__).parents[2] / "docs/guides/import.md").read_text()
     search = next(line for line in manual.splitlines() if line.startswith("find "))
     assert subprocess.check_output(["sh", "-c", search], cwd=m.home / "minio") == b"./omitted/a/b\n"
     m.mc("cp old/omitted/a/b new/omitted/a/b")

@@ -1,4 +1,4 @@
-"""start_proxy.py NAME PORT BACKEND DIR: becomes a reverse proxy on loopback, configured as in docs/proxies.md.
+"""start_proxy.py NAME PORT BACKEND DIR: becomes a reverse proxy on loopback, configured as in docs/operations/proxies.md.
 
 Only addresses, paths and the settings of the process differ from the manual. DIR contains s3.pem and s3.pem.key.
 """
@@ -14,7 +14,7 @@ def main(name: str, port: str, backend: str, home: str) -> None:
     address, config = f"127.0.0.1:{port}", Path(home, "proxy.toml" if name == "traefik" else "proxy.conf")
 
     def from_manual(language: str, listens: str, instead: str) -> list[str]:
-        texts = blocks("proxies.md", language)
+        texts = blocks("operations/proxies.md", language)
         assert listens in texts[0], f"the manual's configuration lacks {listens}"
         for old, new in [(listens, instead), ("127.0.0.1:9000", backend), ("/etc/ssl", home), ("/etc/traefik", home)]:
             texts = [text.replace(old, new) for text in texts]

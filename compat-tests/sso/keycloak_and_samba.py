@@ -1,4 +1,4 @@
-"""Follows the recipes in docs/sso.md with a real Keycloak or Samba domain controller.
+"""Follows the recipes in docs/guides/sso.md with a real Keycloak or Samba domain controller.
 
 Both use fixed ports, so the test runs in its own network namespace, which requires root.
 Requires kc.sh and kcadm.sh, or samba and samba-tool, on the PATH.
@@ -20,7 +20,7 @@ from harness import responds, until
 from manual.examples import CERTIFICATE, SECRET, expect, run
 from manual.shell import PORTS, TIMEOUT, Machine, block
 
-PAGE = "sso.md"
+PAGE = "guides/sso.md"
 WRITE = "minikv put demo/a README.md"
 
 

@@ -1,4 +1,4 @@
-//! Measures the engines and the location index, for docs/decisions/engine.md:
+//! Measures the engines and the location index, for docs/internals/decisions/engine.md:
 //! `cargo run --release -p minikv-core --example engine_figures -- DIRECTORY [ROWS]`.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 

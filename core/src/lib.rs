@@ -5,7 +5,7 @@
 //! describes.
 //!
 //! Each module lists its exports by name, followed by the deprecated names of earlier releases.
-//! docs/decisions/rust-api.md explains how to add one.
+//! docs/internals/decisions/rust-api.md explains how to add one.
 #![allow(
     deprecated,
     clippy::useless_attribute,

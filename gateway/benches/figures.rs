@@ -1,4 +1,4 @@
-//! `cargo bench` prints the cost of each operation, as listed in `docs/performance.md`.
+//! `cargo bench` prints the cost of each operation, as listed in `docs/reference/performance.md`.
 //! `cargo bench -- 10` measures each for ten seconds.
 #![allow(
     clippy::disallowed_methods,

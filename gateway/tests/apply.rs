@@ -261,7 +261,7 @@ fn apply_that_is_interrupted_by_a_kill_can_be_completed() {
 fn start_applies_the_manuals_example_and_minios_default_buckets() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let manual = std::fs::read_to_string(repository().join("docs/apply.md")).unwrap();
+    let manual = std::fs::read_to_string(repository().join("docs/guides/apply.md")).unwrap();
     write(
         dir,
         manual

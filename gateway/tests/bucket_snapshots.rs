@@ -207,7 +207,7 @@ fn cp_copies_the_versions_of_a_snapshot() {
     );
     cli(dir, "cp -r --snapshot good s3://demo s3://demo");
     assert_eq!(contents(dir), [&GOOD[..], &["new=new"]].concat());
-    let manual = run_examples(dir, include_str!("../../docs/snapshots.md"));
+    let manual = run_examples(dir, include_str!("../../docs/operations/snapshots.md"));
     assert!(manual.contains("1 restored, 0 deleted"), "{manual}");
 }
 

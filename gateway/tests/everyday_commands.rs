@@ -128,7 +128,7 @@ fn profile_from_the_manual_selects_the_server_and_its_key() {
     .unwrap();
     fs::create_dir(dir.join("2026")).unwrap();
     fs::write(dir.join("2026/a.jpg"), "picture").unwrap();
-    let page = include_str!("../../docs/cli-guide.md")
+    let page = include_str!("../../docs/guides/cli-guide.md")
         .replace(
             "https://s3.example.org:9000",
             &format!("{} --http-endpoint {}", server.s3, server.http),

@@ -100,7 +100,7 @@ fn rewind_restores_a_prefix_survives_a_kill_and_can_be_undone() {
         ),
     );
     assert_eq!(contents(dir), damaged);
-    let page = include_str!("../../docs/rewind.md");
+    let page = include_str!("../../docs/operations/rewind.md");
     assert!(run_examples(dir, page).contains("1 restored, 1 deleted"));
 }
 

@@ -1,7 +1,7 @@
 //! Finds records, headers, payloads and files on a disk, so that a test can damage exactly one of them.
 //!
 //! Always true:
-//! * it shares no code with the store and follows the documented formats (docs/formats/log.md,
+//! * it shares no code with the store and follows the documented formats (docs/internals/formats/log.md,
 //!   runs.md), so it also tests the documentation;
 //! * a spot is within written bytes, and flipping any of its bits damages nothing else.
 

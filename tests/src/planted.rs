@@ -261,7 +261,7 @@ pub static ALL: &[PlantedBug] = &[
     bug("no-space-reserved", "new data uses the space that rebuilds and repacks need", Unit("drives", "plan::tests::space::loose_data_counts_as_free_space_only_for_its_own_packing")),
     bug("packs-need-the-second-node", "packs are spread over a node that has no replica of their group", Integration("drives::growth::second_node_joins_and_leaves_without_lowering_the_tolerance")),
     bug("offline-drive-is-lost", "fragments are rebuilt as soon as their drive is offline", Unit("drives", "plan::tests::health::offline_drive_lowers_the_margin_but_is_not_rebuilt")),
-    // Direct writes, by the rules of docs/decisions/direct-writes.md
+    // Direct writes, by the rules of docs/internals/decisions/direct-writes.md
     bug("w1-pack-for-each-run", "an idle pack is never used again", Integration("drives::direct::packs_are_reused_after_a_restart_until_they_are_full"))
         .edit("core/drives/src/plan/appends.rs", "usable.max_by_key(|pack| pack.committed_blocks())", "None"),
     bug("w1-leases-not-limited", "a shard has any number of leases", Unit("drives", "plan::tests::appends::leases_of_a_shard_are_limited"))

@@ -20,19 +20,19 @@ fn metrics(text: &str) -> BTreeSet<String> {
     names.collect()
 }
 
-/// docs/metrics.md is generated from the metrics in the code.
+/// docs/reference/metrics.md is generated from the metrics in the code.
 #[test]
 fn dashboards_and_alerts_use_only_metrics_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap();
-    let known = metrics(&read("docs/metrics.md"));
+    let known = metrics(&read("docs/reference/metrics.md"));
     for file in ["alerts.yml", "grafana/dashboard.json"] {
         let used = metrics(&read(&format!("docker/observability/{file}")));
         assert!(used.len() > 5, "{file} names metrics");
         let unknown: Vec<_> = used.difference(&known).collect();
         assert!(
             unknown.is_empty(),
-            "{file} uses metrics that are not in docs/metrics.md: {unknown:?}"
+            "{file} uses metrics that are not in docs/reference/metrics.md: {unknown:?}"
         );
     }
 }

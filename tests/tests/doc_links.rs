@@ -1,11 +1,12 @@
-//! Checks that every link target and source file mentioned in the manual exists.
+//! Checks that every link target and source file mentioned in the manual exists, and so does every
+//! page that other files mention.
 
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::repository::{files, root};
+use crate::repository::{all_files, files, root};
 
 /// Every substring between `open` and `close`.
 fn between<'a>(text: &'a str, open: &str, close: char) -> Vec<&'a str> {
@@ -44,6 +45,55 @@ fn every_link_in_the_manual_has_a_target() {
     assert!(
         missing.is_empty(),
         "pages link to files that do not exist:\n{}",
+        missing.join("\n")
+    );
+}
+
+/// The pages of the manual that `text` names, each with its anchor, which may be empty.
+fn named_pages(text: &str) -> Vec<(&str, &str)> {
+    text.split(|c: char| !c.is_ascii_alphanumeric() && !"/.#-_".contains(c))
+        .filter_map(|word| word.find("docs/").map(|at| &word[at..]))
+        .map(|link| link.trim_end_matches('.'))
+        .map(|link| link.split_once('#').unwrap_or((link, "")))
+        .filter(|(page, _)| is_markdown(Path::new(page)))
+        .collect()
+}
+
+fn is_markdown(path: &Path) -> bool {
+    path.extension().is_some_and(|end| end == "md")
+}
+
+fn has_anchor(page: &str, anchor: &str) -> bool {
+    page.lines()
+        .filter(|line| line.starts_with('#'))
+        .any(|heading| {
+            let mut title = heading.trim_start_matches('#').trim().to_lowercase();
+            title.retain(|c| c.is_alphanumeric() || " -_".contains(c));
+            title.replace(' ', "-") == anchor
+        })
+}
+
+#[test]
+fn every_page_named_outside_the_manual_exists() {
+    let root = root();
+    let mut checked = 0;
+    let mut missing = Vec::new();
+    for file in all_files(&root).iter().filter(|file| !is_markdown(file)) {
+        let bytes = fs::read(file).unwrap();
+        let text = String::from_utf8_lossy(&bytes);
+        for (page, anchor) in named_pages(&text) {
+            checked += 1;
+            let exists = fs::read_to_string(root.join(page))
+                .is_ok_and(|content| anchor.is_empty() || has_anchor(&content, anchor));
+            if !exists {
+                missing.push(format!("{}: {page} {anchor}", file.display()));
+            }
+        }
+    }
+    assert!(checked > 100, "the search no longer finds the pages");
+    assert!(
+        missing.is_empty(),
+        "files name pages or headings that do not exist:\n{}",
         missing.join("\n")
     );
 }
@@ -147,7 +197,7 @@ fn every_test_named_on_the_threats_page_exists() {
         .iter()
         .map(|file| fs::read_to_string(file).unwrap())
         .collect();
-    let page = fs::read_to_string(root.join("docs/threats.md")).unwrap();
+    let page = fs::read_to_string(root.join("docs/internals/threats.md")).unwrap();
     let (threats, _) = page.split_once("## Not covered").unwrap();
     let rows = threats.lines().filter(|line| line.starts_with("| "));
     let rows: Vec<&str> = rows
@@ -175,7 +225,7 @@ fn every_test_named_in_the_s3_reference_exists() {
         .iter()
         .map(|file| fs::read_to_string(file).unwrap())
         .collect();
-    let page = fs::read_to_string(root.join("docs/s3.md")).unwrap();
+    let page = fs::read_to_string(root.join("docs/reference/s3.md")).unwrap();
     let (_, tables) = page.split_once("## Invalid requests").unwrap();
     let mut names: Vec<&str> = tables
         .lines()

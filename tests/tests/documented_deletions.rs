@@ -1,4 +1,4 @@
-//! Keeps the table of destructive steps in docs/reliability.md in step with the code.
+//! Keeps the table of destructive steps in docs/internals/reliability.md in step with the code.
 //!
 //! The search is textual: it finds calls that remove, truncate or replace a file, but not writes in
 //! place or deletions of rows.
@@ -32,7 +32,7 @@ const DESTRUCTIVE_CALLS: [&str; 15] = [
 ];
 
 fn section() -> String {
-    let page = fs::read_to_string(root().join("docs/reliability.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/internals/reliability.md")).unwrap();
     let (_, rest) = page.split_once(HEADING).unwrap();
     rest.split("\n## ").next().unwrap().to_owned()
 }
@@ -70,10 +70,10 @@ fn every_file_that_destroys_files_is_listed() {
     let (section, mut found) = (section(), sources());
     found.retain(|path, source| is_product(path) && destroys_files(source));
     assert!(found.len() > 20, "the search no longer finds the calls");
-    found.retain(|path, _| !section.contains(&format!("](../{path})")));
+    found.retain(|path, _| !section.contains(&format!("](../../{path})")));
     assert!(
         found.is_empty(),
-        "add these to docs/reliability.md, with the evidence that they require: {:#?}",
+        "add these to docs/internals/reliability.md, with the evidence that they require: {:#?}",
         found.keys()
     );
 }

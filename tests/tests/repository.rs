@@ -30,3 +30,23 @@ pub fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     found.sort();
     found
 }
+
+/// All regular files below `dir`, except in ignored directories and in hidden ones other than CI's.
+/// It does not run Git, because a source archive has no repository.
+pub fn all_files(dir: &Path) -> Vec<PathBuf> {
+    let ignored = fs::read_to_string(root().join(".gitignore")).unwrap();
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let entry = entry.unwrap();
+        let kind = entry.file_type().unwrap();
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_hidden = name.starts_with('.') && name != ".ci" && name != ".github";
+        let is_ignored = ignored.lines().any(|line| line.trim_matches('/') == name);
+        if kind.is_file() {
+            found.push(entry.path());
+        } else if kind.is_dir() && !is_hidden && !is_ignored {
+            found.extend(all_files(&entry.path()));
+        }
+    }
+    found
+}

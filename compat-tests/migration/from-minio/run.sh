@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Migrates from a MinIO server with each method in docs/from-minio.md: minikv import, mc mirror, rclone sync.
+# Migrates from a MinIO server with each method in docs/guides/from-minio.md: minikv import, mc mirror, rclone sync.
 set -u
 . "$(dirname "$0")/../../clients/check.sh"
 command -v minio >/dev/null && command -v mc >/dev/null && command -v rclone >/dev/null || exit 77

@@ -1,4 +1,4 @@
-"""The differences that are intended. Each name is a row of the table in docs/s3.md."""
+"""The differences that are intended. Each name is a row of the table in docs/reference/s3.md."""
 
 import re
 from typing import NamedTuple

@@ -124,9 +124,9 @@ def main() -> None:
     parser.add_argument("--requests", type=int, default=10_000)
     parser.add_argument("--only", default="", help="a regular expression for `OPERATION | PLACE | FORM`")
     arguments = parser.parse_args()
-    manual = (Path(__file__).parents[3] / "docs/s3.md").read_text()
+    manual = (Path(__file__).parents[3] / "docs/reference/s3.md").read_text()
     for name in INTENDED:
-        assert f"| {name} |" in manual, f"docs/s3.md does not list {name!r}"
+        assert f"| {name} |" in manual, f"docs/reference/s3.md does not list {name!r}"
     with ExitStack() as stack:
         comparison = Comparison(start(stack, arguments.binary), Random(arguments.seed))
         for sample in SAMPLES:

@@ -113,7 +113,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// The example of docs/formats/data-dir.md.
+    /// The example of docs/internals/formats/data-dir.md.
     #[test]
     fn format_1_is_written_and_read_byte_for_byte() {
         let complete = CompleteCopies {

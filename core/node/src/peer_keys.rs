@@ -72,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    /// The example of docs/formats/data-dir.md.
+    /// The example of docs/internals/formats/data-dir.md.
     #[test]
     fn format_1_is_written_and_read_byte_for_byte() {
         let keys = PeerKeys {

@@ -403,7 +403,7 @@ fn upgraded_node_keeps_what_it_wrote_while_its_clock_was_behind() {
     });
 }
 
-/// The example of docs/formats/data-dir.md.
+/// The example of docs/internals/formats/data-dir.md.
 #[test]
 fn format_1_is_written_and_read_byte_for_byte() {
     let saved = SavedTime {

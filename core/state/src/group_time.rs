@@ -261,7 +261,7 @@ mod tests {
             [99, 1_000, 1_001]
         );
         assert!(closed.clone().close(5_000).is_none());
-        // The example of docs/formats/keys.md.
+        // The example of docs/internals/formats/keys.md.
         let bytes = applied(closed.open(2_000)).row.encode_to_vec();
         assert_eq!(
             bytes,

@@ -1,4 +1,4 @@
-//! The systematic Reed-Solomon code over GF(2^8) that `docs/formats/erasure-code.md` specifies.
+//! The systematic Reed-Solomon code over GF(2^8) that `docs/internals/formats/erasure-code.md` specifies.
 //!
 //! Slots `0..k` hold the data shards, and slots `k..k+m` hold the parity shards.
 //!

@@ -213,7 +213,7 @@ pub async fn run(args: KeyArgs, output: Output) -> Result<(), Failure> {
     if is_move {
         output.hint(
             "earlier key versions remain in plain text in old backups and snapshots, and in a cluster's log",
-            "take a new backup, and see \"Old copies\" in docs/key-management.md",
+            "take a new backup, and see \"Old copies\" in docs/operations/key-management.md",
         );
     }
     print(ring)

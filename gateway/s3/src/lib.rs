@@ -9,7 +9,7 @@
 //! ```
 //! s3s receives only what it needs to identify the operation and parse its query and XML.
 //! Signatures, framing, headers, bodies and errors are handled here: see
-//! `docs/decisions/own-signatures.md`.
+//! `docs/internals/decisions/own-signatures.md`.
 
 mod access;
 mod access_log_config;

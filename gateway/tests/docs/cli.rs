@@ -1,4 +1,4 @@
-//! `docs/cli-reference.md`: every command, by topic.
+//! `docs/reference/cli-reference.md`: every command, by topic.
 
 use clap::builder::PossibleValue;
 use clap::{Arg, Command};

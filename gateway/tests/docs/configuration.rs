@@ -1,4 +1,4 @@
-//! `docs/configuration.md`: every setting, by topic.
+//! `docs/reference/configuration.md`: every setting, by topic.
 
 use minikv_model::config::settings::{Setting, settings};
 use minikv_model::config::sources::ConfigArguments;
@@ -17,7 +17,7 @@ Settings come from three sources, listed in order of precedence. If no source se
 
 `minikv config example` prints a config file with all settings, and `minikv config show` prints each value and its source.
 If a key is unknown or a value is invalid, the server exits at startup with code 78.
-So does a server with a weak root secret on a reachable address, unless [`allow-weak-root-secret`](from-minio.md#weak-root-secrets) is set.
+So does a server with a weak root secret on a reachable address, unless [`allow-weak-root-secret`](../guides/from-minio.md#weak-root-secrets) is set.
 
 In a path, a leading `~` or `$HOME` means the home directory. If the literal path (`./~/minikv`) already holds data, the server
 keeps using it and logs a warning.

@@ -1,4 +1,4 @@
-//! `docs/metrics.md`: every metric, by topic.
+//! `docs/reference/metrics.md`: every metric, by topic.
 
 use scrape::Metric;
 
@@ -8,7 +8,7 @@ use crate::process::{Server, ok};
 const HEAD: &str = "\
 `GET /metrics` on the HTTP port (9001) returns metrics in the Prometheus text format, or in OpenMetrics if the client requests it.
 Local requests that do not pass through a proxy need no authentication. Others must be signed with the root key or carry a
-[token](operations.md#monitoring), unless `public-metrics = true`. A Grafana dashboard and alerting rules are in `docker/observability/`.
+[token](../operations/server.md#monitoring), unless `public-metrics = true`. A Grafana dashboard and alerting rules are in `docker/observability/`.
 
 ```yaml
 scrape_configs:
@@ -29,7 +29,7 @@ type Topic = (
 const NOTES: [(&str, &str); 4] = [
     (
         "Store",
-        "Every node and gateway reports the [summary](operations.md#the-summary), so do not sum these. Unknown values are absent. If collecting\n\
+        "Every node and gateway reports the [summary](../operations/server.md#the-summary), so do not sum these. Unknown values are absent. If collecting\n\
          takes over a second, a scrape gets the previous values. Clusters of over five nodes reuse them for up to a minute.",
     ),
     (
@@ -39,7 +39,7 @@ const NOTES: [(&str, &str); 4] = [
     (
         "Drives",
         "Each node reports its own drives; a store without drives has none of these metrics. A scrape does no I/O on drives, so an idle drive\n\
-         that fails is noticed at its [next use](drives.md#what-wakes-a-disk).",
+         that fails is noticed at its [next use](../operations/drives.md#what-wakes-a-disk).",
     ),
     (
         "Erasure coding",

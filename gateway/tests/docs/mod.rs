@@ -18,15 +18,15 @@ fn compare(page: &str, now: &str) {
 
 #[test]
 fn configuration_page_matches_the_settings() {
-    compare("docs/configuration.md", &configuration::page());
+    compare("docs/reference/configuration.md", &configuration::page());
 }
 
 #[test]
 fn cli_page_matches_the_commands() {
-    compare("docs/cli-reference.md", &cli::page());
+    compare("docs/reference/cli-reference.md", &cli::page());
 }
 
 #[test]
 fn metrics_page_matches_the_server_metrics() {
-    compare("docs/metrics.md", &metrics::page());
+    compare("docs/reference/metrics.md", &metrics::page());
 }

@@ -41,7 +41,7 @@ fn named(output: &str) -> String {
 #[test]
 fn every_example_in_the_manual_works_as_written() {
     let world = World::start(&[]);
-    let page = std::fs::read_to_string(repository().join("docs/kv.md")).unwrap();
+    let page = std::fs::read_to_string(repository().join("docs/guides/kv.md")).unwrap();
     let blocks = blocks(&page);
     let mut script = "set -eu\n".to_owned();
     let mut expected = String::new();

@@ -110,7 +110,7 @@ fn declared_target_keeps_its_secret_hidden_and_bound_to_its_url() {
     let world = World::start();
     let write =
         |name: &str, text: &str| std::fs::write(world.home.path().join(name), text).unwrap();
-    let page = std::fs::read_to_string(repository().join("docs/notifications.md")).unwrap();
+    let page = std::fs::read_to_string(repository().join("docs/guides/notifications.md")).unwrap();
     let (_, page) = page.split_once("\n## Brokers\n").unwrap();
     write("password.txt", "canary\r\n");
     write(

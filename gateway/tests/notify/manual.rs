@@ -33,7 +33,7 @@ fn example_in_the_manual_works_as_written() {
     let world = World::start();
     world.run(&["bucket", "delete", "photos"]);
     let receiver = Receiver::start();
-    let page = std::fs::read_to_string(repository().join("docs/notifications.md")).unwrap();
+    let page = std::fs::read_to_string(repository().join("docs/guides/notifications.md")).unwrap();
     let block = |language: &str| {
         let start = format!("```{language}\n");
         let block = page.split(&start).nth(1).unwrap();

@@ -12,7 +12,7 @@ fn example_in_the_manual_works_as_written() {
     there.run(&["bucket", "delete", "photos"]);
     here.put("/photos/a.jpg", "hello");
     std::fs::write(here.home.path().join("secret.txt"), &there.root.secret_key).unwrap();
-    let page = std::fs::read_to_string(repository().join("docs/replication.md")).unwrap();
+    let page = std::fs::read_to_string(repository().join("docs/guides/replication.md")).unwrap();
     let script = page
         .split("```sh\n")
         .nth(1)

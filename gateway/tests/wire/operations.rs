@@ -1,4 +1,4 @@
-//! Every S3 operation responds as documented in docs/s3.md.
+//! Every S3 operation responds as documented in docs/reference/s3.md.
 
 use http::Method;
 use minikv::auth::principal::Principal;
@@ -229,7 +229,7 @@ async fn every_operation_denies_other_tenants_and_anonymous_users() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_s3_operation_responds_as_documented() {
     let world = World::with_bucket().await;
-    let documented = include_str!("../../../docs/s3.md");
+    let documented = include_str!("../../../docs/reference/s3.md");
     let mut uploads = Vec::new();
     for _ in 0..2 {
         let begun = world.post("/bucket/up?uploads").send().await;
@@ -284,7 +284,7 @@ async fn every_s3_operation_responds_as_documented() {
         }
         assert!(
             documented.contains(name),
-            "docs/s3.md does not mention {name}"
+            "docs/reference/s3.md does not mention {name}"
         );
     }
     world.stop().await;

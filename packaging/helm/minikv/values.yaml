@@ -1,4 +1,4 @@
-# 1 node, or a cluster of 3 or 5. It can grow at any time, and shrink from 5 to 3. See docs/kubernetes.md.
+# 1 node, or a cluster of 3 or 5. It can grow at any time, and shrink from 5 to 3. See docs/operations/kubernetes.md.
 replicas: 3
 # Refuses an upgrade or rollback that would stop members of the cluster. Turn it off for an image of release 0.4 or older.
 scaleDownCheck: true
@@ -21,7 +21,7 @@ storage:
   # Defaults to the cluster's default storage class. The disk must honor fsync.
   className: ""
 
-# Additional volumes per node that store large objects with erasure coding (docs/drives.md). `storage` then holds metadata, small objects
+# Additional volumes per node that store large objects with erasure coding (docs/operations/drives.md). `storage` then holds metadata, small objects
 # and recent writes.
 drives:
   count: 0
@@ -42,7 +42,7 @@ tls:
   # Whether that Secret also contains the CA, as `ca.crt`.
   hasCa: false
 
-# A CronJob that backs up the store. See docs/backup.md.
+# A CronJob that backs up the store. See docs/operations/backup.md.
 backup:
   enabled: false
   schedule: "0 */6 * * *"
@@ -67,7 +67,7 @@ backup:
   kubectlImage: ""
   resources: {}
 
-# Runs a new release as a standby of another store (docs/standby.md). It needs `replicas: 1`, and the primary's root key in
+# Runs a new release as a standby of another store (docs/operations/standby.md). It needs `replicas: 1`, and the primary's root key in
 # rootCredentials.existingSecret. Until the promotion, the pod serves nothing, `drives` stay empty, and `backup` and `metrics` are off.
 standby:
   # The primary's HTTP port, such as https://minikv.example.org:9001.
@@ -81,7 +81,7 @@ standby:
   # Promotes even if the data of some objects is missing.
   acceptLoss: false
 
-# Protects the master keys. See docs/key-management.md.
+# Protects the master keys. See docs/operations/key-management.md.
 kms:
   # A Secret whose entries become variables: MINIKV_VAULT_* or MINIO_KMS_*.
   existingSecret: ""
@@ -93,7 +93,7 @@ kms:
 # Buckets that each node creates at startup if they do not exist. NAME:download, NAME:upload and NAME:public allow anonymous access.
 buckets: []
 
-# Tenants, buckets, policies, groups, users and keys that each node creates or updates at startup. See docs/apply.md.
+# Tenants, buckets, policies, groups, users and keys that each node creates or updates at startup. See docs/guides/apply.md.
 state: {}
 #  buckets: [{ name: photos, versioning: enabled }]
 #  users: [{ name: app, policies: [readwrite] }]

@@ -237,7 +237,7 @@ pub struct Target {
     pub vshard_epoch: u64,
     /// The requester, in the gateway's encoding. Copied to the change feed. Needs cluster version 7.
     /// From version 16, an import puts the ID, time and ETag of the new version in front of it
-    /// (docs/formats/imports.md).
+    /// (docs/internals/formats/imports.md).
     #[prost(bytes = "bytes", tag = "5")]
     pub origin: ::prost::bytes::Bytes,
 }

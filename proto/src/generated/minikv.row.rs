@@ -159,7 +159,7 @@ pub struct Version {
     #[prost(uint64, tag = "6")]
     pub size: u64,
     /// The gateway's own encoding. For an imported version, its ID and time come first
-    /// (docs/formats/imports.md).
+    /// (docs/internals/formats/imports.md).
     #[prost(bytes = "bytes", tag = "7")]
     pub meta: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "8")]
@@ -352,7 +352,7 @@ pub struct Scheme {
     #[prost(uint32, tag = "2")]
     pub parity: u32,
 }
-/// How the bytes of a pack are arranged in its fragments (docs/formats/drive.md).
+/// How the bytes of a pack are arranged in its fragments (docs/internals/formats/drive.md).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PackLayout {
     #[prost(message, optional, tag = "1")]

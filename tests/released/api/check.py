@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Fails if the Rust API of a release is broken, or if the API can grow by accident. See docs/decisions/rust-api.md."""
+"""Fails if the Rust API of a release is broken, or if the API can grow by accident. See docs/internals/decisions/rust-api.md."""
 
 import argparse
 import tempfile

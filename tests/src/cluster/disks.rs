@@ -5,7 +5,7 @@
 //! nodes acknowledge with two copies, so only one disk may be damaged: the same one for a whole
 //! seed, and never while another node has lost its disk. Bits flip on it repeatedly, anywhere
 //! except in
-//! * the newest records, where damage is indistinguishable from a torn tail (docs/damage.md);
+//! * the newest records, where damage is indistinguishable from a torn tail (docs/operations/damage.md);
 //! * both copies of a small file, a manifest, or an SSTable of the location index. The node would
 //!   fail to start or to find its data, and would have to be replaced. Only one copy is damaged,
 //!   always the same one.

@@ -2,7 +2,7 @@
 //!
 //! It is the lowest of the RAM and the limits of the process's cgroups, unless a setting overrides it.
 //!
-//! Elsewhere: how it is divided (docs/decisions/overload.md).
+//! Elsewhere: how it is divided (docs/internals/decisions/overload.md).
 #![allow(clippy::disallowed_methods, reason = "it inspects the real machine")]
 
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@
 //!
 //! Clock, tasks and randomness are *ambient*: free functions that check a thread-local to see
 //! whether a simulation is running on this thread
-//! ([why](../../../../docs/decisions/raft.md#clock-tasks-and-randomness-are-ambient)).
+//! ([why](../../../../docs/internals/decisions/raft.md#clock-tasks-and-randomness-are-ambient)).
 //! Disk and network are *handles*, because every simulated node has its own.
 
 pub mod clock;

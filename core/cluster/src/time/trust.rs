@@ -47,7 +47,7 @@ pub(super) fn started_behind(start: Reading, now: Reading) -> bool {
     uptime_ms <= DAY_MS && now.wall_ms.saturating_sub(start.wall_ms) > uptime_ms + TOLERANCE_MS
 }
 
-/// What a node remembers across restarts (docs/formats/data-dir.md).
+/// What a node remembers across restarts (docs/internals/formats/data-dir.md).
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct SavedTime {
     #[prost(uint64, tag = "1")]

@@ -207,7 +207,7 @@ mod tests {
             file(Path::new("")).encode(FORMAT, &known.encode_to_vec()),
             golden
         );
-        assert!(include_str!("../../../../docs/formats/data-dir.md").contains(GOLDEN));
+        assert!(include_str!("../../../../docs/internals/formats/data-dir.md").contains(GOLDEN));
     }
 
     /// Without its paths, every unmounted drive would be formatted.

@@ -1,4 +1,4 @@
-//! Manifests, the names of a snapshot's files, and the settings file (docs/formats/snapshots.md).
+//! Manifests, the names of a snapshot's files, and the settings file (docs/internals/formats/snapshots.md).
 
 use std::io;
 use std::path::{Component, Path};

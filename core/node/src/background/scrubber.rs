@@ -496,7 +496,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// The bytes of docs/formats/data-dir.md: a pass continues after an upgrade.
+    /// The bytes of docs/internals/formats/data-dir.md: a pass continues after an upgrade.
     #[test]
     fn version_1_progress_is_written_and_read_byte_for_byte() {
         let progress = Progress {

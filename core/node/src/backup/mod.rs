@@ -12,7 +12,7 @@
 //!   onto_drives    the second half of a restore with drives: packs the bytes as they arrive
 //! ```
 //! Elsewhere: backup files and reuse of an earlier backup's data (the CLI); the rationale
-//! (`docs/decisions/backups.md`).
+//! (`docs/internals/decisions/backups.md`).
 
 mod compare;
 mod holds;

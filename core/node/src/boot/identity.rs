@@ -305,7 +305,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// The bytes of docs/formats/data-dir.md. A changed format gets a golden value of its own; this one stays readable.
+    /// The bytes of docs/internals/formats/data-dir.md. A changed format gets a golden value of its own; this one stays readable.
     const GOLDEN: &str = "6d696e696b764944000000010000001d0a10101112131415161718191a1b1c1d1e1f1001180820fbd095ffbc310ce7bcd8";
 
     #[test]

@@ -159,7 +159,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// The bytes of docs/formats/data-dir.md. A changed format gets a golden value of its own; this one stays readable.
+    /// The bytes of docs/internals/formats/data-dir.md. A changed format gets a golden value of its own; this one stays readable.
     const GOLDEN: &str =
         "6d696e696b764254000000010000001508ac021210101112131415161718191a1b1c1d1e1f918e347e";
 

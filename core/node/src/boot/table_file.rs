@@ -126,7 +126,7 @@ mod tests {
     use crate::boot::number::Boot;
     use crate::boot::wire::boot_to_wire;
 
-    /// The bytes of docs/formats/data-dir.md. A changed format gets a golden value of its own; this one stays readable.
+    /// The bytes of docs/internals/formats/data-dir.md. A changed format gets a golden value of its own; this one stays readable.
     const GOLDEN: &str = "6d696e696b76424b00000001000000190a17080210ac021a10101112131415161718191a1b1c1d1e1fb586a0a0";
 
     #[test]

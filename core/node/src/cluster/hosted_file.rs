@@ -298,7 +298,7 @@ mod tests {
 
     use super::*;
 
-    /// The bytes of docs/formats/data-dir.md. A changed format gets a golden value of its own; this one stays readable.
+    /// The bytes of docs/internals/formats/data-dir.md. A changed format gets a golden value of its own; this one stays readable.
     const GOLDEN: &str =
         "6d696e696b76484f00000001000000170a0208010a04080220290a0b08ac0210011a040807100248e348f0";
 

@@ -1,4 +1,4 @@
-//! The file that marks a directory as a standby, and holds its state (docs/formats/standby.md).
+//! The file that marks a directory as a standby, and holds its state (docs/internals/formats/standby.md).
 //!
 //! Always true: it is the first file of a standby, and promotion removes it last. No server starts
 //! while it exists.

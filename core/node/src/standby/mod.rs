@@ -15,7 +15,7 @@
 //! Always true: once the journal is applied, the rows are exactly those of one hold, and every item
 //! that they need is stored or listed as missing.
 //!
-//! Elsewhere: the primary's side (`backup::compare`), the rationale (`docs/decisions/standby.md`).
+//! Elsewhere: the primary's side (`backup::compare`), the rationale (`docs/internals/decisions/standby.md`).
 //! All calls may block on a real disk.
 
 mod data;

@@ -13,7 +13,7 @@
 //! * The order of row keys is the order of (bucket, object key, newest version first), so a listing is one scan.
 //! * A row key either parses into exactly the fields that it was built from, or not at all.
 //!
-//! Elsewhere: what a row holds (`row.proto`, docs/formats/keys.md).
+//! Elsewhere: what a row holds (`row.proto`, docs/internals/formats/keys.md).
 
 mod bucket_snapshot;
 mod directory;

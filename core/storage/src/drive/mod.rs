@@ -1,4 +1,4 @@
-//! A drive: a disk that holds a label, fragment files and perhaps snapshots (docs/formats/drive.md).
+//! A drive: a disk that holds a label, fragment files and perhaps snapshots (docs/internals/formats/drive.md).
 //!
 //! | file | |
 //! |---|---|

@@ -8,7 +8,7 @@
 //! * the checksum covers every byte after it.
 //!
 //! Elsewhere: bodies that hold rows (`row_block`), the blocks of an SSTable (`run`, `run_writer`), the
-//! byte layout ([runs.md](../../../../docs/formats/runs.md)).
+//! byte layout ([runs.md](../../../../docs/internals/formats/runs.md)).
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
 //! An engine that reads from sled or RocksDB. It uses minikv's memtable and checkpoints, and reads
-//! the database instead of the SSTables ([why](../../../../docs/decisions/sled-and-rocksdb.md)).
+//! the database instead of the SSTables ([why](../../../../docs/internals/decisions/sled-and-rocksdb.md)).
 //!
 //! ```text
 //!   write ──> memtable ──checkpoint──> SSTable + manifest (durable) ──then──> table (same rows) ──> memtable frees its layers

@@ -1,5 +1,5 @@
 //! A bloom filter for part of an SSTable. It rules out most absent keys, so looking up a new key
-//! reads no data block ([why](../../../../docs/decisions/engine.md#sstables-have-bloom-filters)).
+//! reads no data block ([why](../../../../docs/internals/decisions/engine.md#sstables-have-bloom-filters)).
 //!
 //! ```text
 //!   | kind 1 (u8) | probes (u8) | 0 (u16) | lines (u32 LE) | lines of 64 bytes ... |

@@ -13,7 +13,7 @@
 //! * a generation is never reused.
 //!
 //! Elsewhere: the switch itself (`run_store`), the byte layout
-//! ([runs.md](../../../../docs/formats/runs.md)).
+//! ([runs.md](../../../../docs/internals/formats/runs.md)).
 
 use bytes::Bytes;
 

@@ -21,7 +21,7 @@
 //!   applied mark.
 //!
 //! Reads are synchronous calls that may block on the device
-//! ([why](../../../../docs/decisions/engine.md#reads-are-synchronous)).
+//! ([why](../../../../docs/internals/decisions/engine.md#reads-are-synchronous)).
 //! Elsewhere: what rows mean (`state`), when a checkpoint is due (`group`).
 
 pub mod block;

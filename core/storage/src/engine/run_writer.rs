@@ -12,7 +12,7 @@
 //! * the same rows under the same ID produce the same bytes;
 //! * all copies get the same writes, and `finish` fsyncs each. The caller fsyncs the directory.
 //!
-//! Elsewhere: reading (`run`), the byte layout ([runs.md](../../../../docs/formats/runs.md)).
+//! Elsewhere: reading (`run`), the byte layout ([runs.md](../../../../docs/internals/formats/runs.md)).
 
 use std::io;
 use std::sync::Arc;

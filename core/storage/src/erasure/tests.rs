@@ -1,4 +1,4 @@
-//! Compares the codec with a scalar implementation of `docs/formats/erasure-code.md`.
+//! Compares the codec with a scalar implementation of `docs/internals/formats/erasure-code.md`.
 
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
@@ -8,7 +8,7 @@ use rusty_erasure_accel::x86::{Level, kernels_at};
 
 use super::*;
 
-const SPECIFICATION: &str = include_str!("../../../../docs/formats/erasure-code.md");
+const SPECIFICATION: &str = include_str!("../../../../docs/internals/formats/erasure-code.md");
 
 type Shards = Vec<Vec<u8>>;
 

@@ -9,7 +9,7 @@
 //!   one is durable;
 //! * the copies are stored beside the log directory, not in it, so they outlive the loss of the whole directory.
 //!
-//! Elsewhere: how recovery uses it (`loss`), the on-disk format (`docs/formats/log.md`).
+//! Elsewhere: how recovery uses it (`loss`), the on-disk format (`docs/internals/formats/log.md`).
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -8,7 +8,7 @@
 //! The **meta** stream holds the Raft entries of all groups with their inline payloads, plus votes,
 //! truncations and purges. The **blob** stream holds chunk frames and items moved by compaction.
 //! Both use the same format. Each has its own writer and fsync, so that a metadata write does not
-//! wait behind large objects ([measured](../../../../docs/decisions/log-writes.md)).
+//! wait behind large objects ([measured](../../../../docs/internals/decisions/log-writes.md)).
 //!
 //! A writer takes everything that is queued, writes it with one vectored write and one fdatasync,
 //! and acknowledges all of it (group commit). `append` never waits. Back-pressure comes from
@@ -27,7 +27,7 @@
 //! * preallocated space is a small fraction of the log (`growth`);
 //! * a segment is deleted only when nothing needs it, and its readers can finish (`compaction`).
 //!
-//! Elsewhere: the on-disk format ([log.md](../../../../docs/formats/log.md)), the meaning of entries
+//! Elsewhere: the on-disk format ([log.md](../../../../docs/internals/formats/log.md)), the meaning of entries
 //! (`group`), an item's current location (`engine::location_index`), chunks (`chunk`).
 
 mod admission;

@@ -15,7 +15,7 @@
 //! * callers compute the checksums of head and payload. The writer adds position and stamp, and
 //!   checksums only 68 bytes.
 //!
-//! Elsewhere: the on-disk format ([log.md](../../../../docs/formats/log.md)).
+//! Elsewhere: the on-disk format ([log.md](../../../../docs/internals/formats/log.md)).
 
 use bytes::Bytes;
 use minikv_base::ids::{ChunkId, GroupId, PayloadId, StageId, VShard};

@@ -1,5 +1,5 @@
 //! The file `checksums`, for the files of a mirror that contain none, such as the key ring
-//! ([mirror.md](../../../../docs/formats/mirror.md#checksums)).
+//! ([mirror.md](../../../../docs/internals/formats/mirror.md#checksums)).
 //!
 //! Always true:
 //! * a file that was renamed into place is recorded when the fsync of its directory returns, unless a drive is full;
@@ -166,6 +166,6 @@ mod tests {
             golden.split_whitespace().collect::<String>()
         );
         assert_eq!(Checksums::decode(&bytes), Some(checksums));
-        assert!(include_str!("../../../../docs/formats/mirror.md").contains(golden));
+        assert!(include_str!("../../../../docs/internals/formats/mirror.md").contains(golden));
     }
 }

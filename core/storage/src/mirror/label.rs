@@ -1,4 +1,4 @@
-//! The mirror label and its encoding ([mirror.md](../../../../docs/formats/mirror.md)).
+//! The mirror label and its encoding ([mirror.md](../../../../docs/internals/formats/mirror.md)).
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -248,7 +248,7 @@ mod tests {
         };
         assert_eq!(label.encode().unwrap(), golden());
         assert_eq!(Label::decode(&[golden(), vec![9; 50]].concat()), Ok(label));
-        let page = include_str!("../../../../docs/formats/mirror.md");
+        let page = include_str!("../../../../docs/internals/formats/mirror.md");
         assert!(page.contains(include_str!("golden/label.hex")));
     }
 

@@ -17,7 +17,7 @@
 //! * a new leg counts only after a complete, durable copy;
 //! * nothing outside `DRIVE/mirror` is written, except by callers: other paths pass through to the underlying disk.
 //!
-//! Elsewhere: the format ([mirror.md](../../../../docs/formats/mirror.md)), the decisions (`rules`).
+//! Elsewhere: the format ([mirror.md](../../../../docs/internals/formats/mirror.md)), the decisions (`rules`).
 
 mod checksums;
 mod convert;

@@ -1,5 +1,5 @@
 //! Reconciles the legs at every start, before the mirror is used
-//! ([why](../../../../docs/decisions/drives.md#reconciling-mirror-copies)).
+//! ([why](../../../../docs/internals/decisions/drives.md#reconciling-mirror-copies)).
 //!
 //! Afterward, all legs have the same names, the same small files, and segments and SSTables of the same lengths. The
 //! blocks of those are not compared: an SSTable is used only after its fsync on all legs, and the log rewrites its tail.

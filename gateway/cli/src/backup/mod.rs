@@ -9,7 +9,7 @@
 //!   before then;
 //! * pages and packs are immutable. A later backup references those that it still needs.
 //!
-//! Elsewhere: the file formats (`docs/formats/backup.md`), the point-in-time state and the new data
+//! Elsewhere: the file formats (`docs/internals/formats/backup.md`), the point-in-time state and the new data
 //! directory (`minikv_node::backup`).
 
 mod bucket;

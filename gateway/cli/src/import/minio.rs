@@ -42,7 +42,7 @@ pub async fn is_source(buckets: &Buckets<'_>) -> Result<bool, Failure> {
 pub fn warn_of_hidden_objects(output: Output) {
     output.hint(
         "MinIO's listing hides an object such as a/b if a is also an object, and an import cannot copy hidden objects",
-        "search MinIO's drives for them before you retire it (docs/import.md#hidden-objects)",
+        "search MinIO's drives for them before you retire it (docs/guides/import.md#hidden-objects)",
     );
 }
 

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use minikv_model::auth::policy::{Policy, PolicyKind, differences_from_minio};
 use serde_json::{Map, Value, json};
 
-pub const REVIEW: &str = "review the policy before you switch clients over (docs/from-minio.md)";
+pub const REVIEW: &str =
+    "review the policy before you switch clients over (docs/guides/from-minio.md)";
 
 /// How a bucket's policy would differ in effect from MinIO. An invalid policy is reported when it is put.
 pub fn warning(document: &[u8], bucket: &str) -> Option<String> {

@@ -52,7 +52,7 @@ added_settings! {
     "limits.memory-mib" => memory_mib: u32 = 0,
     /// URL of the Vault or OpenBao server whose transit engine protects the key ring, such as https://vault.example.org:8200.
     ///
-    /// With http://, master keys cross the network in plain text. Proxies and redirects are not used. See docs/key-management.md.
+    /// With http://, master keys cross the network in plain text. Proxies and redirects are not used. See docs/operations/key-management.md.
     "vault-addr" => vault_addr: Option<String> = None,
     /// PEM file to trust for Vault instead of the system's CAs.
     "vault-cacert" => vault_cacert: Option<String> = None,

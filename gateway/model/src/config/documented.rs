@@ -1,7 +1,7 @@
 //! Makes the names and doc comments of a struct's fields available at run time.
 //!
 //! The doc comments of the config structs are the only place that explains a setting; `--help`, `config.example.toml`
-//! and `docs/configuration.md` quote them.
+//! and `docs/reference/configuration.md` quote them.
 //!
 //! Always true:
 //! * a setting is named like its field, with `-` for `_` (as serde's `kebab-case` does).

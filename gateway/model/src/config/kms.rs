@@ -182,7 +182,7 @@ fn reject_unknown_variables(environment: &Environment) -> Result<(), ConfigError
             return Err(invalid(
                 "kms",
                 origin,
-                "there is no such variable; see docs/configuration.md",
+                "there is no such variable; see docs/reference/configuration.md",
             ));
         }
     }

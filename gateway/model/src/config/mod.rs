@@ -8,7 +8,7 @@
 //! * a `Config` returned by `load` is safe to start: `check` has rejected unsafe settings.
 //!
 //! The structs here are part of the released API, so a new setting is a row in `added`. Failing tests
-//! explain how to regenerate `config.example.toml` and `docs/configuration.md`.
+//! explain how to regenerate `config.example.toml` and `docs/reference/configuration.md`.
 //!
 //! Elsewhere: value types (`value`), the precedence of sources (`sources`), validation (`check`).
 
@@ -71,7 +71,7 @@ documented! {
         pub data_dir: PathBuf,
         /// Directories, one per disk, that store large objects with erasure coding. `/mnt/d{1...6}` stands for six directories.
         ///
-        /// An empty directory is formatted at its first use, unless a known drive is missing. See docs/drives.md.
+        /// An empty directory is formatted at its first use, unless a known drive is missing. See docs/operations/drives.md.
         pub drives: Vec<String>,
         /// Number of parity fragments, which is the number of drives that may fail; 0 chooses it from the number of drives and nodes.
         ///
@@ -142,7 +142,7 @@ documented! {
         pub replace: Option<String>,
         /// Addresses of the other nodes, as NODE=HOST:PORT. Use this to restart a cluster after all of its addresses have changed.
         pub peers: Vec<String>,
-        /// File with tenants, buckets, policies, groups, users and access keys to create or update at every start. See docs/apply.md.
+        /// File with tenants, buckets, policies, groups, users and access keys to create or update at every start. See docs/guides/apply.md.
         pub apply: Option<PathBuf>,
         /// Buckets to create at startup if they do not exist.
         ///
@@ -208,7 +208,7 @@ documented! {
         /// File with the master keys for server-side encryption. `minikv key add` creates one.
         ///
         /// The default is keyring.toml in the data directory, created on first start. In that case, a stolen disk contains both the data
-        /// and its keys, unless a KMS protects them (docs/key-management.md).
+        /// and its keys, unless a KMS protects them (docs/operations/key-management.md).
         pub keyring: Option<PathBuf>,
         /// Accepts SSE-C keys over plain HTTP, where others on the network can read them. For testing only.
         pub sse_c_over_http: bool,
@@ -220,7 +220,7 @@ documented! {
         pub audit_bytes: u64,
         /// URL of an OpenTelemetry collector, such as http://127.0.0.1:4318, that receives a trace of each request (OTLP over HTTP).
         ///
-        /// If unset, no traces are sent. The standard OpenTelemetry variables control the other options; see docs/traces.md.
+        /// If unset, no traces are sent. The standard OpenTelemetry variables control the other options; see docs/operations/traces.md.
         pub otlp_endpoint: Option<String>,
         /// Enables an anonymous demo under /s3/ on the HTTP port. All listen addresses must be loopback addresses.
         pub demo: bool,

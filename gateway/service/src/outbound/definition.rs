@@ -1,4 +1,4 @@
-//! The stored definition of a target, as configured by root (docs/formats/targets.md).
+//! The stored definition of a target, as configured by root (docs/internals/formats/targets.md).
 //!
 //! Always true:
 //! * its secrets are stored encrypted and bound to its name, URL and other options, so write access

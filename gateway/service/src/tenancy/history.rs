@@ -323,7 +323,7 @@ mod tests {
         assert_eq!(history.samples, [sample(600, 3, &[(7, 2)])]);
     }
 
-    /// Files from earlier builds remain readable (`docs/formats/data-dir.md`).
+    /// Files from earlier builds remain readable (`docs/internals/formats/data-dir.md`).
     #[test]
     fn file_format_is_stable() {
         const GOLDEN: &str = r#"{"samples":[{"at":1798120800,"requests":12,"since":1798120200,"tenants":{"1":[1048576,3]},"buckets":{"7":[1048576,3]}}]}"#;

@@ -1,4 +1,4 @@
-# Alerting rules for Prometheus and compatible systems. See docs/operations.md for troubleshooting.
+# Alerting rules for Prometheus and compatible systems. See docs/operations/server.md for troubleshooting.
 groups:
   - name: minikv
     rules:

@@ -13,7 +13,7 @@ use crate::plan::topology::NodeReports;
 
 #[test]
 fn automatic_scheme_follows_the_documented_table() {
-    let page = include_str!("../../../../../docs/decisions/drives.md");
+    let page = include_str!("../../../../../docs/internals/decisions/drives.md");
     let table = [
         (1, 1, "1+0"),
         (1, 2, "1+1"),

@@ -1,10 +1,10 @@
 //! The formats are final: every later version must read these files. They were computed from
-//! docs/formats/drive.md by a separate implementation, and are never regenerated.
+//! docs/internals/formats/drive.md by a separate implementation, and are never regenerated.
 
 use super::*;
 use crate::drive::{DriveContents, SlotBlocks};
 
-pub(super) const PAGE: &str = include_str!("../../../../../docs/formats/drive.md");
+pub(super) const PAGE: &str = include_str!("../../../../../docs/internals/formats/drive.md");
 const LABEL: &str = include_str!("../golden/label.hex");
 const BLOCKS: &str = include_str!("../golden/blocks.hex");
 const TRAILER: &str = include_str!("../golden/trailer.hex");

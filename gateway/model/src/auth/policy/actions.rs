@@ -157,7 +157,7 @@ fn unknown(text: &str, kind: PolicyKind<'_>) -> String {
         _ if minio_actions::is_of_minio(text) && !is_bucket => {
             return format!(
                 "{text_shown} is accepted only in MinIO's dialect (minikv policy put --dialect minio); administrative actions here are \
-                 minikv:ReadStatus, minikv:ManageUsers and others (docs/access.md)"
+                 minikv:ReadStatus, minikv:ManageUsers and others (docs/guides/access.md)"
             );
         }
         "s3" | "minikv" => {}

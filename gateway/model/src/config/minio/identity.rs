@@ -134,7 +134,7 @@ fn suffixes<'a>(
             None => {
                 return Err(refused(
                     name,
-                    "docs/sso.md lists the supported identity variables. Unset this one",
+                    "docs/guides/sso.md lists the supported identity variables. Unset this one",
                 ));
             }
         }

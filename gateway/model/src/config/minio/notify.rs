@@ -103,7 +103,7 @@ pub fn read(environment: &Environment, config: &Config) -> NotifyVariables {
         .collect();
     if !unused.is_empty() {
         found.warnings.push(format!(
-            "{} not used: the target is not enabled, or minikv has no such target type or setting (see docs/notifications.md)",
+            "{} not used: the target is not enabled, or minikv has no such target type or setting (see docs/guides/notifications.md)",
             unused.join(", ")
         ));
     }
@@ -280,7 +280,7 @@ impl Variables<'_> {
                     // Not quoted, because it could be the rest of a password with a `?`.
                     self.warn(
                         "URL",
-                        "has a query parameter that is not used (see docs/notifications.md)",
+                        "has a query parameter that is not used (see docs/guides/notifications.md)",
                     );
                     continue;
                 }

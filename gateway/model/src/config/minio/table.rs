@@ -36,7 +36,7 @@ const USERS: Option<&str> = Some("users");
 const KEYRING: Option<&str> = Some("keyring");
 
 const IDENTITY: &str = "minikv supports only OpenID Connect and LDAP as external sources of identity. Unset this variable, or define users under [[users]] in the config file, which makes minikv ignore it";
-const KMS: &str = "minikv does not support KES or MinIO's KMS server. Unset this variable and use Vault directly (docs/key-management.md), or create a key ring with `minikv key add NAME --keyring FILE` and set MINIKV_KEYRING to its path; this variable is then ignored";
+const KMS: &str = "minikv does not support KES or MinIO's KMS server. Unset this variable and use Vault directly (docs/operations/key-management.md), or create a key ring with `minikv key add NAME --keyring FILE` and set MINIKV_KEYRING to its path; this variable is then ignored";
 const NODES: &str = "list the nodes and their drives in MINIO_VOLUMES (http://host{1...4}:9000/mnt/d{1...4}), and unset this variable";
 const SETS: &str = "minikv has no erasure sets. Choose the width of a stripe with `minikv erasure set K+M`, and unset this variable";
 const CLASSES: &str = "all storage classes have the same parity, which MINIO_STORAGE_CLASS_STANDARD sets. Unset this variable";

@@ -110,7 +110,11 @@ fn unsupported_variable_fails_startup_and_is_named() {
             "minikv key add",
         ),
         ("MINIO_IDENTITY_PLUGIN_URL", "https://id", "[[users]]"),
-        ("MINIO_IDENTITY_OPENID_VENDOR", "keycloak", "docs/sso.md"),
+        (
+            "MINIO_IDENTITY_OPENID_VENDOR",
+            "keycloak",
+            "docs/guides/sso.md",
+        ),
         ("MINIO_POLICY_PLUGIN_URL", "https://opa", "[[users]]"),
         ("MINIO_API_ROOT_ACCESS", "off", "[[users]]"),
         ("MINIO_STORAGE_CLASS_STANDARD", "EC:2", "--drives"),

@@ -57,7 +57,7 @@ fn invalid_settings_are_named_without_their_values() {
 
 #[test]
 fn manual_lists_every_option() {
-    let manual = include_str!("../../../../../docs/notifications.md");
+    let manual = include_str!("../../../../../docs/guides/notifications.md");
     for option in TargetKind::ALL.into_iter().flat_map(options_of) {
         assert!(
             manual.contains(&format!("`{}`", option.name)),

@@ -2,7 +2,7 @@
 //! takes less time than hashing two sequentially. No I/O.
 //!
 //! Elsewhere: which bodies are hashed together (`store::md5`); measurements
-//! (`docs/decisions/hashing.md`).
+//! (`docs/internals/decisions/hashing.md`).
 
 use std::sync::LazyLock;
 

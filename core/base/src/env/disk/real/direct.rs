@@ -1,5 +1,5 @@
 //! I/O that bypasses the page cache (`O_DIRECT`): appends, and reads of data that is needed only once. Measurements, and why a
-//! torn write is harmless: [log-writes.md](../../../../../../docs/decisions/log-writes.md).
+//! torn write is harmless: [log-writes.md](../../../../../../docs/internals/decisions/log-writes.md).
 //!
 //! ```text
 //!   before:  | block | block | tail..... |            a direct write takes whole blocks only,

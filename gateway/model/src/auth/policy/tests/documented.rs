@@ -334,10 +334,10 @@ fn variable_without_a_value_never_grants_access() {
     assert_eq!(judge("Deny", "NotResource"), Deny(0));
 }
 
-/// Readers of docs/access.md copy them.
+/// Readers of docs/guides/access.md copy them.
 #[test]
 fn examples_in_the_minikv_docs_are_accepted() {
-    let page = include_str!("../../../../../../docs/access.md");
+    let page = include_str!("../../../../../../docs/guides/access.md");
     let examples = page.split("```json\n").skip(1);
     let examples: Vec<&str> = examples
         .filter_map(|rest| rest.split("```").next())

@@ -1,4 +1,4 @@
-//! The cryptography of a protected key ring (docs/formats/keyring.md).
+//! The cryptography of a protected key ring (docs/internals/formats/keyring.md).
 //!
 //! Always true: a credentials key reveals nothing about its master key, and encrypts no object.
 

@@ -1,4 +1,4 @@
-//! The text of a key ring (docs/formats/keyring.md).
+//! The text of a key ring (docs/internals/formats/keyring.md).
 //!
 //! Always true: errors quote nothing that could be a key, because they reach the log and
 //! `minikv status`.
