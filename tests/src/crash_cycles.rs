@@ -87,11 +87,13 @@ fn one_run(
     shuffled: bool,
     last: bool,
 ) -> Result<(bool, u64), String> {
-    let sim = Sim::new(rng.next_u64());
+    let seed = rng.next_u64();
+    let sim = Sim::new(seed);
     let sim = if shuffled { sim.shuffled() } else { sim };
     let mut checked = false;
     let answered = AtomicU64::new(0);
     phases::simulate_in(sim, async {
+        minikv_sim::set_machine(minikv_sim::Machine::from_seed(seed));
         let options = small_options();
         let started = disk.until_crash(World::start(disk, &options, ledger.clone()));
         let world = match started.await {

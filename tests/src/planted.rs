@@ -82,7 +82,7 @@ impl PlantedBug {
 pub static ALL: &[PlantedBug] = &[
     // Raft
     bug("append-failure-is-success", "an append without a response counts as stored, so an entry is committed without a majority", Integration("members::consensus::isolated_leader_acknowledges_no_write"))
-        .edit("core/cluster/src/raft/network.rs", "«»let appended = self.ask(append,", "return Ok(self.ask(append, timeout, appended_in).await.unwrap_or(AppendEntriesResponse::Success))"),
+        .edit("core/cluster/src/raft/network.rs", "«»let appended = self.ask(append,", "return Ok(self.ask(append, timeout, decode).await.unwrap_or(Ok(end)))"),
     bug("append-not-fsynced", "entries are acknowledged before their fsync", Integration("members::consensus::write_waits_for_the_fsync_of_a_follower"))
         .edit("core/cluster/src/raft/log.rs", "map(to_log).collect();«»", "{ let queued = self.log().append(self.group, entries, Box::new(drop)); callback.io_completed(Ok(())); return queued.map_err(failed) }"),
     bug("apply-before-local-fsync", "an entry is applied before its record is durable on this node", Integration("members::consensus::follower_applies_an_entry_only_after_its_own_fsync"))

@@ -18,8 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use minikv_base::env::net::{Net, NotSent, TrafficClass};
-use openraft_rt::AsyncRuntime;
-use openraft_rt_sim::{SimInstant, SimRuntime};
+use minikv_base::env::sim::{Timer, virtual_time};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -104,8 +103,7 @@ struct Inbox {
 }
 
 fn now() -> u64 {
-    let since_start = SimInstant::try_now().map(SimInstant::elapsed_since_start);
-    since_start.map_or(0, |time| time.as_nanos() as u64)
+    virtual_time().as_nanos() as u64
 }
 
 impl SimNet {
@@ -276,8 +274,7 @@ impl Net for Port {
                     Err(Some(at)) => {
                         // Use the simulation's clock, because a node's clock may drift.
                         let wait = Duration::from_nanos(at - now().min(at));
-                        let arrived = SimRuntime::sleep(wait);
-                        let arrived = std::pin::pin!(arrived);
+                        let arrived = Timer::after(wait);
                         futures::future::select(std::pin::pin!(added), arrived).await;
                     }
                     Err(None) => added.await,

@@ -69,6 +69,7 @@ use minikv_core::env::sim::{NetworkConditions, Sim, SimNet};
 use minikv_core::env::{clock, task};
 use minikv_core::kv::{Bucket, CreateBucket, CreateBucketError, Versioning};
 use minikv_core::node::{Limits as NodeLimits, Node, ReferenceCache};
+use minikv_sim::Machine;
 use parking_lot::Mutex;
 
 use self::abandoned_uploads::AbandonedUploads;
@@ -109,6 +110,7 @@ pub struct SimulationPlan {
     pub nodes: u64,
     /// Drives per node.
     pub drives: usize,
+    pub machine: Machine,
     pub faults: Faults,
     /// How long faults are injected.
     pub storm: Duration,
@@ -138,6 +140,7 @@ impl Default for SimulationPlan {
         SimulationPlan {
             nodes: 3,
             drives: 0,
+            machine: Machine::default(),
             faults: Faults::all(),
             storm: Duration::from_secs(20),
             clients: ClientKinds::all(),
@@ -206,6 +209,7 @@ pub fn simulate(seed: u64, plan: &SimulationPlan) -> SimulationOutcome {
 }
 
 async fn simulation(seed: u64, plan: SimulationPlan) -> SimulationOutcome {
+    minikv_sim::set_machine(plan.machine);
     let began = now();
     let trace = Trace::default();
     let net = SimNet::new(seed);

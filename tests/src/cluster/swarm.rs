@@ -1,4 +1,4 @@
-//! Swarm testing: each seed draws its own faults, their weights, its clients, its number of nodes and its internal limits.
+//! Swarm testing: each seed draws its own faults, their weights, its clients, the number and size of its nodes, and its internal limits.
 //!
 //! If every seed has every fault, each fault is rare and they mask each other: a node that crashes
 //! constantly never reaches a long log or a slow repair.
@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use minikv_core::node::Limits;
+use minikv_sim::Machine;
 
 use super::SimulationPlan;
 use super::client_kinds::{self, ClientKind, ClientKinds};
@@ -33,6 +34,7 @@ pub fn nodes(seed: u64) -> u64 {
 /// The plan of one seed. It has as many nodes as `full`.
 pub fn draw(seed: u64, full: &SimulationPlan) -> SimulationPlan {
     SimulationPlan {
+        machine: Machine::from_seed(seed),
         faults: draw_faults(seed, &full.faults),
         clients: draw_clients(seed, &full.clients),
         limits: Limits {
@@ -107,8 +109,8 @@ fn draw_limits(seed: u64, fixed: &Limits) -> Limits {
 /// Describes a seed's plan for its trace.
 pub fn describe(plan: &SimulationPlan) -> String {
     format!(
-        "{} nodes; faults {}; {:?}; forced maintenance every {:?}; {:?}",
-        plan.nodes, plan.faults, plan.clients, plan.maintenance_every, plan.limits
+        "{} nodes; {:?}; faults {}; {:?}; forced maintenance every {:?}; {:?}",
+        plan.nodes, plan.machine, plan.faults, plan.clients, plan.maintenance_every, plan.limits
     )
 }
 

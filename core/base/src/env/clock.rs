@@ -18,8 +18,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use openraft_rt::AsyncRuntime;
-use openraft_rt_sim::{SimInstant, SimRuntime, SimSleep};
 use pin_project_lite::pin_project;
 
 use super::sim;
@@ -99,7 +97,7 @@ impl openraft_rt::Instant for Instant {
 /// Reads the monotonic clock.
 pub fn now() -> Instant {
     let since_start = if sim::active() {
-        sim::local_time(virtual_time())
+        sim::local_time(sim::virtual_time())
     } else {
         real_time()
     };
@@ -109,7 +107,7 @@ pub fn now() -> Instant {
 /// Reads the wall clock, in milliseconds since 1970 (UTC). A server usually needs `cluster_ms`.
 pub fn wall_ms() -> u64 {
     if sim::active() {
-        sim::wall_ms(virtual_time())
+        sim::wall_ms(sim::virtual_time())
     } else {
         real_wall_ms()
     }
@@ -152,13 +150,6 @@ fn real_wall_ms() -> u64 {
     u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Virtual time since the simulation began; zero before its first and after its last poll.
-fn virtual_time() -> Duration {
-    SimInstant::try_now()
-        .map(SimInstant::elapsed_since_start)
-        .unwrap_or_default()
-}
-
 #[allow(
     clippy::disallowed_methods,
     reason = "the one place that reads the real monotonic clock"
@@ -176,7 +167,7 @@ pub fn sleep(duration: Duration) -> Sleep {
     )]
     let kind = if sim::active() {
         SleepKind::Sim {
-            timer: SimRuntime::sleep(sim::world_time(duration)),
+            timer: sim::Timer::after(sim::world_time(duration)),
         }
     } else {
         SleepKind::Real {
@@ -224,10 +215,9 @@ pub fn timeout<F: Future>(duration: Duration, future: F) -> Timeout<F> {
         reason = "the one place that makes real timers"
     )]
     let kind = if sim::active() {
-        // The same as SimRuntime::timeout, which only takes `Send` futures.
         TimeoutKind::Sim {
             future,
-            timer: SimRuntime::sleep(sim::world_time(duration)),
+            timer: sim::Timer::after(sim::world_time(duration)),
         }
     } else {
         TimeoutKind::Real {
@@ -261,7 +251,7 @@ pin_project! {
     #[derive(Debug)]
     enum SleepKind {
         Real { #[pin] timer: tokio::time::Sleep },
-        Sim { #[pin] timer: SimSleep },
+        Sim { #[pin] timer: sim::Timer },
     }
 }
 
@@ -291,7 +281,7 @@ pin_project! {
     #[derive(Debug)]
     enum TimeoutKind<F> {
         Real { #[pin] timeout: tokio::time::Timeout<F> },
-        Sim { #[pin] future: F, #[pin] timer: SimSleep },
+        Sim { #[pin] future: F, #[pin] timer: sim::Timer },
     }
 }
 
@@ -313,6 +303,8 @@ impl<F: Future> Future for Timeout<F> {
 
 #[cfg(test)]
 mod tests {
+    use openraft_rt::AsyncRuntime;
+
     use super::*;
     use crate::env::runtime::EnvRuntime;
 

@@ -80,12 +80,13 @@ fn parse_ntp_time_ms(output: &str) -> Option<u64> {
 /// Each thread has a heap of its own, so a small container on a large machine uses fewer cores.
 const MEMORY_PER_CORE: u64 = 32 << 20;
 
-/// The cores that this process uses. A simulated machine has two.
+/// The cores that this process uses.
 pub fn cores() -> usize {
-    if sim::active() {
-        return 2;
-    }
-    let available = std::thread::available_parallelism().map_or(2, usize::from);
+    let available = if sim::active() {
+        sim::machine().cores
+    } else {
+        std::thread::available_parallelism().map_or(2, usize::from)
+    };
     available.min((memory::budget() / MEMORY_PER_CORE) as usize)
 }
 

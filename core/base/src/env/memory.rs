@@ -11,7 +11,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use super::sim;
 
-/// The memory of a simulated machine, and of one that does not report its own.
+/// The memory of a machine that does not report its own.
 const USUAL: u64 = 16 << 30;
 /// With this budget or more, `scaled` changes nothing.
 const AMPLE: u64 = 2 << 30;
@@ -25,7 +25,7 @@ static TIGHTEN_ALLOCATOR: OnceLock<fn()> = OnceLock::new();
 /// In bytes.
 pub fn budget() -> u64 {
     if sim::active() {
-        USUAL
+        sim::machine().memory_mib << 20
     } else {
         BUDGET.load(Ordering::Relaxed).max(MIN)
     }

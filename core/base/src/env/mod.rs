@@ -21,6 +21,7 @@ pub mod sim;
 #[doc(hidden)]
 pub mod sync;
 pub mod task;
+mod watch;
 
 use std::sync::Arc;
 

@@ -3,8 +3,7 @@
 //! openraft calls its runtime through static functions. Each call goes to tokio or to the simulation, whichever runs
 //! on this thread. openraft's tasks are ordinary env tasks, so a killed [`super::sim::Scope`] ends them, too.
 //!
-//! Always true: production uses the same watch channel as the simulation, because tokio's watch
-//! channel wakes its waiters in a random order.
+//! Always true: production uses the same watch channel as the simulation (`watch`).
 
 use std::fmt;
 use std::future::Future;
@@ -12,16 +11,16 @@ use std::io;
 use std::time::Duration;
 
 use openraft_rt::{AsyncRuntime, OptionalSend};
-use openraft_rt_sim::{SimRuntime, SimWatch};
 use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
 
+use super::watch::OrderedWatch;
 use super::{clock, random, sim, task};
 
 pub struct EnvRuntime(Kind);
 
 enum Kind {
     Real(TokioRuntime),
-    Sim(SimRuntime),
+    Sim(sim::Executor),
 }
 
 impl fmt::Debug for EnvRuntime {
@@ -81,15 +80,16 @@ impl AsyncRuntime for EnvRuntime {
     }
 
     type Mpsc = TokioMpsc;
-    type Watch = SimWatch;
+    type Watch = OrderedWatch;
     type Oneshot = TokioOneshot;
     type Mutex<T: OptionalSend + 'static> = TokioMutex<T>;
 
     /// For openraft's own test suites: simulated on a thread that called [`sim::enter`], else tokio.
     fn new(threads: usize) -> Self {
-        match sim::seed() {
-            Some(seed) => EnvRuntime(Kind::Sim(SimRuntime::with_seed(seed))),
-            None => EnvRuntime(Kind::Real(TokioRuntime::new(threads))),
+        if sim::active() {
+            EnvRuntime(Kind::Sim(sim::Executor::new()))
+        } else {
+            EnvRuntime(Kind::Real(TokioRuntime::new(threads)))
         }
     }
 

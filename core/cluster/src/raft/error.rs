@@ -37,6 +37,8 @@ pub enum RaftError {
     /// The leader has found that this member lacks entries that it acknowledged.
     #[error("this member has lost log entries that it acknowledged")]
     LostEntries,
+    #[error("cannot adopt term {0}: the log has entries of that term or a later one")]
+    TermNotAdopted(u64),
     /// A message that lacks a required field or is from another version.
     #[error(transparent)]
     Malformed(#[from] Arc<io::Error>),

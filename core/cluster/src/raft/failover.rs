@@ -83,20 +83,15 @@ impl RaftHandle {
     }
 
     async fn new_leader(&self, known: Option<NodeId>) {
-        let is_new = |leader: Option<u64>| leader.is_some() && leader.map(NodeId) != known;
-        // `all` changes with every entry, so it is watched only until it has caught up with `server`.
-        let (mut server, mut all) = (self.raft().server_metrics(), self.raft().metrics());
+        let Some(among) = &self.among else {
+            return pending().await;
+        };
         loop {
-            let changed = if !is_new(server.borrow_and_update().current_leader) {
-                server.changed().await
-            } else if !is_new(all.borrow_and_update().current_leader) {
-                all.changed().await
-            } else {
+            let changed = among.state_changed.notified();
+            if self.leader().is_some_and(|leader| Some(leader) != known) {
                 return;
-            };
-            if changed.is_err() {
-                return pending().await;
             }
+            changed.await;
         }
     }
 }

@@ -85,6 +85,8 @@ pub(super) struct ReplicatedGroupState {
     /// See `reversion`.
     has_lost_entries: AtomicBool,
     entries_lost: Notify,
+    /// Notified by `follow_state`.
+    pub state_changed: Notify,
 }
 
 /// Converts a wait error and replaces openraft's message, which includes all its metrics. The
@@ -139,7 +141,7 @@ impl RaftHandle {
         let config = Config {
             // A node without peers campaigns on request and sends no heartbeats.
             enable_tick: peers.is_some(),
-            ..config(group, may_campaign)
+            ..config(group, may_campaign && peers.is_some())
         };
         let config = config.validate().map_err(Arc::new)?;
         let pace = Pace::new(log.of_node());
@@ -154,6 +156,7 @@ impl RaftHandle {
                 room: room.clone(),
                 has_lost_entries: AtomicBool::new(false),
                 entries_lost: Notify::new(),
+                state_changed: Notify::new(),
             })
         });
         let acknowledgements = Arc::<Acknowledgements>::default();
@@ -273,18 +276,26 @@ impl RaftHandle {
     /// lost, and when openraft stops. Then it returns.
     pub(crate) async fn follow_state(&self, mut on_change: impl FnMut()) {
         let Some(among) = &self.among else { return };
-        // Only `all` changes with every entry. openraft updates it after `server`, and callers read it.
+        // `all` changes several times for every entry. openraft updates it after `server`, and callers read it.
         let (mut server, mut all) = (self.raft.server_metrics(), self.raft.metrics());
+        let mut reported = None;
         loop {
             let lost = pin!(among.entries_lost.notified());
-            let newest = server.borrow_and_update().clone();
+            let mut newest = server.borrow_and_update().clone();
+            // On a follower, this changes with every append.
+            newest.last_leader_contact = None;
             let is_published = {
                 let all = all.borrow_and_update();
                 (all.vote, all.state) == (newest.vote, newest.state)
                     && all.membership_config == newest.membership_config
                     && all.committed_membership_config == newest.committed_membership_config
             };
-            on_change();
+            let state = Some((newest, self.has_lost_entries()));
+            if reported != state || !is_published {
+                on_change();
+                among.state_changed.notify_waiters();
+                reported = state.filter(|_| is_published);
+            }
             let changed = pin!(async {
                 if is_published {
                     server.changed().await
@@ -376,12 +387,13 @@ impl RaftHandle {
     pub fn status(&self) -> RaftStatus {
         let watched = self.raft.metrics();
         let metrics = watched.borrow_watched();
+        let membership = metrics.membership_config.membership();
         RaftStatus {
             leads: metrics.state == ServerState::Leader,
             term: metrics.current_term,
             snapshot: metrics.snapshot.as_ref().map_or(0, |at| at.index),
-            voters: metrics.membership_config.voter_ids().count(),
-            others: metrics.membership_config.nodes().count().saturating_sub(1),
+            voters: membership.voter_ids().count(),
+            others: membership.nodes().count().saturating_sub(1),
         }
     }
 

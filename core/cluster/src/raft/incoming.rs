@@ -1,23 +1,14 @@
 //! Handles openraft's messages from other members.
-//!
-//! Always true: a heartbeat does not wait for the disk. It checks that this member follows the leader,
-//! and that its log reaches an entry that it acknowledged earlier. Later entries might not be durable
-//! yet. (By default, openraft would respond only after their fsync. Reads wait for a round of
-//! heartbeats, so they would be as slow as writes.)
 
-use std::pin::pin;
-
-use futures::future::{Either, select};
 use minikv_proto::peer::{self, ask, reply};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 
 use super::RaftError;
 use super::handle::RaftHandle;
-use super::log::RaftLog;
 use super::pace::LeaderLatency;
 use super::runtime::paced;
 use super::state_machine::received_snapshot;
-use super::types::{Types, log_id};
+use super::types::log_id;
 use super::wire::{
     append_in, appended_out, transfer_in, vote_in, vote_out, vote_request_in, voted_out,
 };
@@ -50,38 +41,11 @@ impl RaftHandle {
                 .on_append(&request.vote, !request.entries.is_empty());
             among.pace.follow(latency);
         }
-        let response = match &self.among {
-            Some(among) if request.entries.is_empty() && !among.log.is_settled() => {
-                self.heartbeat(&among.log, request).await?
-            }
-            _ => self.raft().append_entries(request).await?,
-        };
-        if was_acknowledged && response == AppendEntriesResponse::Conflict {
+        let response = self.raft().append_entries(request).await?;
+        if was_acknowledged && matches!(response, Err(AppendError::Conflict { .. })) {
             self.note_lost_entries();
         }
         Ok(appended_out(response, self.fsync_ms(), self.is_disk_full()))
-    }
-
-    /// See the file header.
-    async fn heartbeat(
-        &self,
-        log: &RaftLog,
-        request: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<Types>, RaftError> {
-        let (vote, previous) = (request.vote, request.prev_log_id);
-        let appended = pin!(self.raft().append_entries(request));
-        // openraft handles its queue in order, so this call returns after it has processed the
-        // leader's message.
-        let vote_then = pin!(self.read_state(|state| *state.vote_ref()));
-        match select(appended, vote_then).await {
-            Either::Left((appended, _)) => Ok(appended?),
-            Either::Right((vote_then, appended)) => {
-                if vote_then? == vote && log.has_durably(&vote, previous.as_ref()) {
-                    return Ok(AppendEntriesResponse::Success);
-                }
-                Ok(appended.await?)
-            }
-        }
     }
 
     /// Commits an entry that the leader of `term` has proposed and reported as committed, through the
@@ -112,7 +76,7 @@ impl RaftHandle {
             leader_commit: Some(id),
         };
         let response = self.raft().append_entries(heartbeat).await;
-        response.is_ok_and(|response| response.is_success())
+        response.is_ok_and(|response| response.is_ok())
     }
 
     /// How long fsyncs take here.
@@ -128,14 +92,19 @@ impl RaftHandle {
 
     async fn vote(&self, vote: peer::Vote) -> Result<reply::What, RaftError> {
         self.wake();
-        let response = self.raft().vote(vote_request_in(vote)?).await?;
+        let own = self
+            .among
+            .as_ref()
+            .and_then(|among| among.log.vote_and_last());
+        let request = vote_request_in(vote, own.map(|(vote, _)| vote))?;
+        let response = self.raft().vote(request).await?;
         Ok(voted_out(response, self.fsync_ms()))
     }
 
     async fn pre_vote(&self, vote: peer::Vote) -> Result<reply::What, RaftError> {
         // A sleeping follower's lease does not expire.
         self.wake_if_needed();
-        let response = self.raft().pre_vote(vote_request_in(vote)?).await?;
+        let response = self.raft().pre_vote(vote_request_in(vote, None)?).await?;
         Ok(voted_out(response, self.fsync_ms()))
     }
 

@@ -14,17 +14,18 @@ use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use std::vec;
 
-use futures::FutureExt;
-use futures::stream::{self, Stream, StreamExt};
+use futures::stream::{self, Stream};
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_proto::peer;
-use minikv_storage::log::{EntryPart, Log, LogError, LogId, LogItem};
+use minikv_storage::log::{EntryPart, Log, LogError, LogItem};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
 
+use super::read_ahead::ReadAhead;
 use super::term_starts::TermStarts;
 use super::types::{
     RaftEntry, RaftLogId, RaftVote, Types, decode_vote, encode_vote, from_log, from_log_id, to_log,
@@ -46,6 +47,7 @@ pub struct RaftLog {
     /// its last reference.
     replica: Weak<Replica>,
     term_starts: Arc<TermStarts>,
+    read_ahead: ReadAhead,
 }
 
 impl RaftLog {
@@ -55,6 +57,7 @@ impl RaftLog {
             group: replica.id,
             replica: Arc::downgrade(replica),
             term_starts: Arc::default(),
+            read_ahead: ReadAhead::default(),
         }
     }
 
@@ -80,19 +83,6 @@ impl RaftLog {
         self.term_starts.to_wire()
     }
 
-    /// Whether everything queued here is durable.
-    pub(super) fn is_settled(&self) -> bool {
-        let last = self.log().log_state(self.group).last;
-        last.is_none_or(|last| self.is_durable(last))
-    }
-
-    /// Whether this vote and this entry are durable here. Then all entries before it are, too.
-    pub(super) fn has_durably(&self, vote: &RaftVote, entry: Option<&RaftLogId>) -> bool {
-        // openraft waits for a vote's fsync before it does anything else.
-        let voted = self.log().log_state(self.group).vote == Some(encode_vote(vote));
-        voted && entry.is_none_or(|entry| self.is_durable(to_log_id(entry)))
-    }
-
     /// Whether this entry is in the log, even if it is only queued.
     pub(super) fn contains(&self, id: &RaftLogId) -> bool {
         self.log().entry_id(self.group, id.index) == Some(to_log_id(id))
@@ -102,16 +92,6 @@ impl RaftLog {
         self.log()
             .committed(self.group)
             .is_some_and(|id| id.index >= index)
-    }
-
-    fn is_durable(&self, id: LogId) -> bool {
-        let purged = self.log().log_state(self.group).purged;
-        if purged.is_some_and(|purged| purged.index >= id.index) {
-            return true;
-        }
-        let is_here = self.log().entry_id(self.group, id.index) == Some(id);
-        let durable = self.log().wait_durable_entry(self.group, id.index);
-        is_here && durable.now_or_never() == Some(Ok(()))
     }
 
     /// Waits until the entry at `index` is durable here, or until the timeout.
@@ -137,20 +117,25 @@ impl RaftLog {
         entries.map_err(failed)?.into_iter().map(from_log).collect()
     }
 
-    /// Reads entries that may be applied, because this node has fsynced them. An error stops the
-    /// replica.
-    async fn read_durable(&self, from: u64, to: u64) -> io::Result<Vec<RaftEntry>> {
-        let entries = self.entries_to_apply(from, to).await;
-        entries.map_err(|error| {
-            // Stop here, because openraft only carries an `io::Error`, which cannot distinguish a
-            // damaged log from an unknown entry.
-            if let Some(replica) = self.replica.upgrade() {
-                replica.stop(&error);
-            }
-            io::Error::other(error)
-        })
+    /// Reads an unloaded entry again. `following` keeps the entries that were read with it.
+    pub(super) async fn reload(
+        &self,
+        id: RaftLogId,
+        following: &mut vec::IntoIter<RaftEntry>,
+    ) -> Result<RaftEntry, EntryError> {
+        if let Some(entry) = following.find(|entry| entry.log_id == id) {
+            return Ok(entry);
+        }
+        let committed = self.log().committed(self.group).map_or(0, |at| at.index);
+        let end = committed.max(id.index) + 1;
+        *following = self.entries_to_apply(id.index, end).await?.into_iter();
+        let entry = following.next().filter(|entry| entry.log_id == id);
+        Ok(entry.ok_or_else(|| {
+            io::Error::other(format!("committed entry {id} is no longer in the log"))
+        })?)
     }
 
+    /// Reads entries that may be applied, because this node has fsynced them.
     async fn entries_to_apply(&self, from: u64, to: u64) -> Result<Vec<RaftEntry>, EntryError> {
         let entries = self
             .log()
@@ -228,27 +213,26 @@ impl RaftLogReader<Types> for RaftLog {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (from, to) = bounds(&range);
-        let log = self.clone();
-        let pieces = stream::try_unfold(from, move |next| {
-            let log = log.clone();
-            async move {
-                if next >= to {
-                    return Ok(None);
+        let (mut next, to) = bounds(&range);
+        let mut entries = Vec::new();
+        while next < to {
+            let mut read = match self.entries_to_apply(next, to).await {
+                Ok(read) => read,
+                Err(error) => {
+                    entries.push(Err(io::Error::other(error)));
+                    break;
                 }
-                let entries = log.read_durable(next, to).await?;
-                let Some(last) = entries.last().map(|entry| entry.log_id.index) else {
-                    return Ok(None);
-                };
-                let entries = entries.into_iter().map(Ok);
-                Ok::<_, io::Error>(Some((stream::iter(entries), last + 1)))
-            }
-        });
-        let entries = pieces.flat_map(|piece| match piece {
-            Ok(entries) => entries.left_stream(),
-            Err(error) => stream::iter([Err(error)]).right_stream(),
-        });
-        Box::pin(entries)
+            };
+            let Some(last) = read.last() else { break };
+            next = last.log_id.index + 1;
+            let applied = self
+                .replica
+                .upgrade()
+                .map_or(0, |replica| replica.applied());
+            self.read_ahead.admit(&mut read, applied);
+            entries.extend(read.into_iter().map(Ok));
+        }
+        stream::iter(entries)
     }
 }
 

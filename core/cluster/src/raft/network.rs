@@ -25,9 +25,10 @@ use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable}
 use openraft::impls::BasicNode;
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use tokio::sync::oneshot;
 
 use super::disk_space::MemberDiskSpace;
 use super::held_commits::merge_commits;
@@ -47,7 +48,7 @@ pub(super) const APPEND_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long to wait for this node's own fsync of entries that a follower has acknowledged.
 const OWN_FSYNC_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-type Responses<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
+type Responses<'s> = BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>;
 
 pub(super) struct RaftNetwork {
     pub group: GroupId,
@@ -114,8 +115,9 @@ impl Connection {
     /// error to pass to openraft.
     async fn remind(&self, vote: &RaftVote, acknowledged: &RaftLogId) -> RPCError<Types> {
         let reminder = reminder_out(vote, acknowledged, self.pace.lead());
-        let response = self.ask(reminder, APPEND_TIMEOUT, appended_in).await;
-        if matches!(response, Ok(AppendEntriesResponse::Conflict)) {
+        let decode = |response| appended_in(response, Some(*acknowledged), Some(*acknowledged));
+        let response = self.ask(reminder, APPEND_TIMEOUT, decode).await;
+        if matches!(response, Ok(Err(AppendError::Conflict { .. }))) {
             (self.acknowledgements).report(self.group, self.to, vote, acknowledged.index);
         }
         unreachable(self.failed("it lacks entries that it acknowledged"))
@@ -133,21 +135,22 @@ impl RaftNetworkV2<Types> for Connection {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let last = request.entries.last().map(|entry| entry.log_id.index);
         let usual = last.map_or(option.hard_ttl(), |_| APPEND_TIMEOUT);
         let timeout = self.pace.fsync_timeout(self.to, usual);
-        let (vote, previous) = (request.vote, request.prev_log_id);
+        let (vote, previous, end) = (request.vote, request.prev_log_id, request.last_log_id());
+        let decode = |response| appended_in(response, previous, end);
         let append = append_out(request, self.pace.lead());
-        let appended = self.ask(append, timeout, appended_in).await?;
-        if appended == AppendEntriesResponse::Conflict
+        let appended = self.ask(append, timeout, decode).await?;
+        if matches!(appended, Err(AppendError::Conflict { .. }))
             && let Some(acknowledged) = self.acknowledgements.newest(self.to, &vote)
             && previous.is_some_and(|previous| previous.index <= acknowledged.index)
         {
             return Err(Box::pin(self.remind(&vote, &acknowledged)).await);
         }
         if let Some(last) = last
-            && appended == AppendEntriesResponse::Success
+            && appended == Ok(end)
         {
             self.log.wait_until_durable(last, OWN_FSYNC_TIMEOUT).await;
         }
@@ -201,14 +204,22 @@ impl RaftNetworkV2<Types> for Connection {
             let why = "a received or empty snapshot cannot be sent";
             return Err(unreachable(self.failed(why)));
         };
+        // openraft cancels a transfer by dropping this future. The next leader may let the member finish it.
+        let (ended, on_end) = oneshot::channel::<()>();
+        let held = snapshot.clone();
+        task::spawn(async move {
+            if on_end.await.is_err() {
+                held.hold().await;
+            }
+        });
         let sent = pin!(self.send_snapshot(vote, &snapshot, last));
         match select(pin!(cancel), sent).await {
-            Either::Left((closed, _)) => {
-                // The next leader may let the member finish this transfer.
-                task::spawn(snapshot.clone().hold());
-                Err(StreamingError::Closed(closed))
+            Either::Left((closed, _)) => Err(StreamingError::Closed(closed)),
+            Either::Right((vote, _)) => {
+                // The receiver is gone only if the node is stopping.
+                let _ = ended.send(());
+                vote.map(SnapshotResponse::new).map_err(unreachable)
             }
-            Either::Right((vote, _)) => vote.map(SnapshotResponse::new).map_err(unreachable),
         }
     }
 

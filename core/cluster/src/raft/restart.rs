@@ -20,9 +20,16 @@ impl RaftHandle {
         let _awake = self.keep_awake();
         let mut request =
             VoteRequest::new(raft_vote(term, NO_CANDIDATE, false), Some(log_id(term, 0)));
-        // Overrides the lease of an earlier term's leader.
-        request.leadership_transfer = true;
-        Ok(self.raft().vote(request).await.map(drop)?)
+        loop {
+            let own = self.raft().vote(request.clone()).await?.vote;
+            if own.leader_id.term >= term {
+                return Ok(());
+            }
+            // Override the lease of an earlier term's leader, which openraft renews at every start.
+            if request.leadership_transfer_from.replace(own) == Some(own) {
+                return Err(RaftError::TermNotAdopted(term));
+            }
+        }
     }
 
     /// The entries for a `CheckHistory` request about a snapshot that ends at `last`.

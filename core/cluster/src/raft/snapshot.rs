@@ -14,7 +14,7 @@ use std::time::Duration;
 use minikv_base::env::clock;
 use minikv_proto::control::{CheckHistory, request};
 use openraft::network::{RPCOption, RaftNetworkV2};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use openraft::storage::RaftLogReader;
 
 use super::network::{APPEND_TIMEOUT, Connection};
@@ -124,9 +124,9 @@ impl Connection {
                 .append_entries(request, RPCOption::new(APPEND_TIMEOUT))
                 .await
             {
-                Ok(AppendEntriesResponse::Success) if end == last => return Ok(vote),
-                Ok(AppendEntriesResponse::Success) => (previous, last_heard) = (end, clock::now()),
-                Ok(AppendEntriesResponse::HigherVote(higher)) => return Ok(higher),
+                Ok(Ok(Some(at))) if at == last => return Ok(vote),
+                Ok(Ok(Some(at))) if at == end => (previous, last_heard) = (end, clock::now()),
+                Ok(Err(AppendError::HigherVote(higher))) => return Ok(higher),
                 Ok(_) => {
                     return Err(NotAppended::NeedsSnapshot(format!(
                         "the member rejected entry {first}"

@@ -6,21 +6,24 @@
 //! * a checkpoint holds the rows between two entries: it begins here, on the task that applies entries.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::{FutureExt, Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt, stream};
 use minikv_base::env::{clock, task};
 use minikv_storage::engine::{CheckpointInfo, EngineError};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
 use parking_lot::Mutex;
 
+use super::log::RaftLog;
+use super::read_ahead::is_unloaded;
 use super::types::{Committed, RaftLogId, RaftResponse, RaftStoredMembership, Types, from_log_id};
 use crate::replica::snapshot_receiver::{self, ReceivedSnapshot};
 use crate::replica::snapshot_sender::OutgoingSnapshot;
-use crate::replica::{AppliedMark, CommittedEntry, Replica, Round};
+use crate::replica::{AppliedMark, CommittedEntry, EntryError, Replica, Round};
 
 /// The maximum number of entries per engine write. All their responses wait for that write.
 const MAX_ROUND_ENTRIES: usize = 64;
@@ -86,6 +89,26 @@ impl StateMachine {
     }
 }
 
+/// The same entries, with the commands that `read_ahead` has unloaded.
+pub(super) fn reloaded(
+    replica: &Arc<Replica>,
+    entries: impl Stream<Item = io::Result<EntryResponder<Types>>> + Unpin,
+) -> impl Stream<Item = io::Result<EntryResponder<Types>>> {
+    let state = (entries, Vec::new().into_iter());
+    stream::unfold(state, move |(mut entries, mut following)| async move {
+        let mut next = entries.next().await?;
+        if let Ok((entry, _)) = &mut next
+            && is_unloaded(entry)
+        {
+            match Box::pin(RaftLog::new(replica).reload(entry.log_id, &mut following)).await {
+                Ok(loaded) => *entry = loaded,
+                Err(error) => next = Err(io::Error::other(error)),
+            }
+        }
+        Some((next, (entries, following)))
+    })
+}
+
 /// An applied mark in openraft's types.
 pub(crate) fn meta_of(mark: &AppliedMark) -> io::Result<(Option<RaftLogId>, RaftStoredMembership)> {
     let membership = match mark.membership.is_empty() {
@@ -136,7 +159,7 @@ impl RaftStateMachine<Types> for StateMachine {
         Strm: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
         let replica = self.replica.clone();
-        let mut entries = entries.fuse();
+        let mut entries = pin!(reloaded(&replica, entries).fuse());
         let mut next = entries.next().await;
         while let Some(first) = next.take() {
             if replica.is_far_over_budget() {
@@ -192,10 +215,19 @@ impl RaftStateMachine<Types> for StateMachine {
                 return Err(io::Error::other(error));
             }
             if let Some(error) = unread {
-                // `RaftLog` has stopped the replica.
+                if let Some(cause) = error
+                    .get_ref()
+                    .and_then(|cause| cause.downcast_ref::<EntryError>())
+                {
+                    replica.stop(cause);
+                }
                 return Err(error);
             }
             next = entries.next().await;
+            if next.is_some() {
+                // The entries are already in memory, so a backlog would otherwise occupy the thread.
+                task::yield_now().await;
+            }
         }
         Ok(())
     }

@@ -1,11 +1,12 @@
-//! openraft's own test suite for storage, run on the adapters of this folder over a simulated disk.
+//! Tests of the storage adapters over a simulated disk, including openraft's own suite.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
 use std::sync::Arc;
 
+use futures::{StreamExt, TryStreamExt, stream};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_sim::{SimDisk, run};
+use minikv_sim::{Machine, SimDisk, run, set_machine};
 use minikv_storage::engine::Engine;
 use minikv_storage::engine::block_cache::BlockCache;
 use minikv_storage::engine::budget::OverlayBudget;
@@ -14,21 +15,22 @@ use minikv_storage::engine::merge::Merger;
 use minikv_storage::engine::native::Native;
 use minikv_storage::engine::run_store::{IfMissing, StoreOptions};
 use minikv_storage::log::{Log, LogOptions};
-use openraft::StorageError;
+use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{EntryPayload, RaftLogReader, StorageError};
 use tokio::sync::Notify;
 
 use super::log::RaftLog;
-use super::state_machine::StateMachine;
-use super::types::Types;
+use super::state_machine::{StateMachine, reloaded};
+use super::types::{Command, RaftEntry, Types, log_id, to_log};
 use crate::replica::snapshot_receiver::SnapshotDir;
 use crate::replica::{CheckpointLimits, Replica};
 use crate::store::LocalStore;
 
 struct Builder;
 
-/// Creates the adapters for a group on a new simulated disk.
-async fn adapters() -> (RaftLog, StateMachine) {
+/// Creates a replica on a new simulated disk.
+async fn replica() -> Arc<Replica> {
     let disk = SimDisk::new(7);
     let env = disk.env();
     let cache = Arc::new(BlockCache::new(1 << 20));
@@ -81,14 +83,13 @@ async fn adapters() -> (RaftLog, StateMachine) {
         limits,
         grown,
     );
-    let replica = Arc::new(replica.unwrap());
-    (RaftLog::new(&replica), StateMachine::new(replica))
+    Arc::new(replica.unwrap())
 }
 
 impl StoreBuilder<Types, RaftLog, StateMachine, ()> for Builder {
     async fn build(&self) -> Result<((), RaftLog, StateMachine), StorageError<Types>> {
-        let (log, state) = adapters().await;
-        Ok(((), log, state))
+        let replica = replica().await;
+        Ok(((), RaftLog::new(&replica), StateMachine::new(replica)))
     }
 }
 
@@ -99,5 +100,50 @@ fn openrafts_storage_suite_passes() {
         Suite::<Types, RaftLog, StateMachine, Builder, ()>::test_store(&Builder)
             .await
             .unwrap();
+    });
+}
+
+#[test]
+fn backlog_is_applied_in_full_without_being_held_in_memory() {
+    const ENTRIES: u64 = 100;
+    let entry = |index: u64| RaftEntry {
+        log_id: log_id(1, index),
+        payload: EntryPayload::Normal(Command {
+            bytes: vec![index as u8 + 1; 64 << 10].into(),
+            payload_len: 0,
+        }),
+    };
+    run(1, async {
+        set_machine(Machine {
+            memory_mib: 128,
+            cores: 1,
+        });
+        let replica = replica().await;
+        let mut log = RaftLog::new(&replica);
+        for index in 0..ENTRIES {
+            log.blocking_append([entry(index)]).await.unwrap();
+        }
+        log.save_committed(Some(log_id(1, ENTRIES - 1)))
+            .await
+            .unwrap();
+        // One long range, as after a crash, and then short ones, as on a busy follower.
+        let mut held: Vec<RaftEntry> = Vec::new();
+        for range in std::iter::once(0..50).chain((50..ENTRIES).map(|index| index..index + 1)) {
+            let entries = log.entries_stream(range).await.map(Result::unwrap);
+            held.extend(entries.collect::<Vec<_>>().await);
+        }
+        let held_bytes: usize = held
+            .iter()
+            .map(|entry| to_log(entry.clone()).bytes.len())
+            .sum();
+        assert!(held_bytes < 2 << 20, "{held_bytes}");
+
+        let to_apply = reloaded(&replica, stream::iter(held).map(|entry| Ok((entry, None))));
+        let to_apply: Vec<_> = to_apply
+            .map_ok(|(entry, _)| to_log(entry))
+            .try_collect()
+            .await
+            .unwrap();
+        assert!(to_apply.into_iter().eq((0..ENTRIES).map(entry).map(to_log)));
     });
 }

@@ -1,9 +1,8 @@
 //! Transfers the leadership to another voter.
 //!
-//! openraft sends the request once and never cancels it: from then on, this leader accepts no
-//! writes and sends no heartbeats. If the request is lost or its receiver lags, the group waits for
-//! an election timeout, which takes seconds on slow disks. So the request is repeated until another
-//! node leads.
+//! openraft sends the request once. From then on, this leader accepts no writes and sends no
+//! heartbeats. If no node takes over within an election timeout, it campaigns again. A leader with
+//! a stalled disk or a wrong clock must not campaign, so it repeats the request instead.
 //!
 //! Always true: this only requests a transfer. An election decides the leader.
 //!
@@ -14,6 +13,7 @@ use std::time::Duration;
 
 use minikv_base::env::clock;
 use minikv_base::ids::NodeId;
+use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 
 use super::RaftError;
@@ -104,7 +104,7 @@ impl RaftHandle {
             // Wait until the target wins an election and this node learns of it.
             let until = deadline.min(clock::now() + self.attempt_timeout());
             while clock::now() < until {
-                if !self.status().leads {
+                if self.has_stepped_down() {
                     return true;
                 }
                 clock::sleep(Duration::from_millis(10)).await;
@@ -113,7 +113,13 @@ impl RaftHandle {
                 break;
             }
         }
-        !self.status().leads
+        self.has_stepped_down()
+    }
+
+    /// A leader whose transfer has expired becomes a candidate, and will probably lead again.
+    fn has_stepped_down(&self) -> bool {
+        let state = self.raft().metrics().borrow_watched().state;
+        !matches!(state, ServerState::Leader | ServerState::Candidate)
     }
 
     fn attempt_timeout(&self) -> Duration {

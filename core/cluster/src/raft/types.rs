@@ -63,6 +63,16 @@ pub struct Command {
     pub payload_len: u32,
 }
 
+impl Command {
+    /// Stands for a command that must be read from the log again (`read_ahead`). No real command is empty.
+    pub(super) fn unloaded() -> Command {
+        Command {
+            bytes: Bytes::new(),
+            payload_len: 0,
+        }
+    }
+}
+
 /// First byte of an entry that is not a command. An `Entry` is never empty, so its length is never
 /// 0.
 const NO_COMMAND: u8 = 0;

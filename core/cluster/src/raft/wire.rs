@@ -8,7 +8,8 @@ use std::io;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_storage::log::{LogEntry, LogId};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 
 use super::pace::LeaderLatency;
@@ -123,7 +124,7 @@ pub(super) fn append_in(append: peer::Append) -> io::Result<AppendEntriesRequest
 }
 
 pub(super) fn appended_out(
-    response: AppendEntriesResponse<Types>,
+    response: AppendResult<Types>,
     fsync_ms: u32,
     disk_full: bool,
 ) -> reply::What {
@@ -134,13 +135,10 @@ pub(super) fn appended_out(
         ..peer::Appended::default()
     };
     let outcome = match response {
-        AppendEntriesResponse::Success => Outcome::All,
-        AppendEntriesResponse::PartialSuccess(upto) => {
-            appended.upto = upto.as_ref().map(id_out);
-            Outcome::Some
-        }
-        AppendEntriesResponse::Conflict => Outcome::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => {
+        // openraft accepts all entries of a request or none.
+        Ok(_) => Outcome::All,
+        Err(AppendError::Conflict { .. }) => Outcome::Conflict,
+        Err(AppendError::HigherVote(vote)) => {
             appended.vote = Some(vote_out(&vote));
             Outcome::Higher
         }
@@ -149,16 +147,24 @@ pub(super) fn appended_out(
     reply::What::Appended(appended)
 }
 
-pub(crate) fn appended_in(what: reply::What) -> io::Result<AppendEntriesResponse<Types>> {
+/// Decodes the response to an append of the entries after `previous`, up to `last`.
+pub(super) fn appended_in(
+    what: reply::What,
+    previous: Option<RaftLogId>,
+    last: Option<RaftLogId>,
+) -> io::Result<AppendResult<Types>> {
     use peer::appended::Outcome;
     let reply::What::Appended(appended) = what else {
         return Err(lacks("the append response"));
     };
     Ok(match appended.outcome() {
-        Outcome::All => AppendEntriesResponse::Success,
-        Outcome::Some => AppendEntriesResponse::PartialSuccess(id_in(appended.upto)),
-        Outcome::Conflict => AppendEntriesResponse::Conflict,
-        Outcome::Higher => AppendEntriesResponse::HigherVote(vote_in(appended.vote)?),
+        Outcome::All => Ok(last),
+        Outcome::Some => Ok(id_in(appended.upto)),
+        Outcome::Conflict => Err(AppendError::Conflict {
+            log_id: previous.ok_or_else(|| lacks("the entry that conflicts"))?,
+            hint: None,
+        }),
+        Outcome::Higher => Err(AppendError::HigherVote(vote_in(appended.vote)?)),
         Outcome::Unknown => return Err(lacks("an outcome")),
     })
 }
@@ -169,7 +175,7 @@ pub(crate) fn vote_request_out(request: VoteRequest<Types>, pre: bool) -> ask::W
     let vote = peer::Vote {
         vote: Some(vote_out(&request.vote)),
         last: request.last_log_id.as_ref().map(id_out),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
     };
     match pre {
         true => ask::What::PreVote(vote),
@@ -177,9 +183,16 @@ pub(crate) fn vote_request_out(request: VoteRequest<Types>, pre: bool) -> ask::W
     }
 }
 
-pub(super) fn vote_request_in(vote: peer::Vote) -> io::Result<VoteRequest<Types>> {
+/// `own` is the receiver's vote. A request says only that a leader has transferred its leadership.
+/// That is the leader of the previous term, so the lease of any other leader still holds.
+pub(super) fn vote_request_in(
+    vote: peer::Vote,
+    own: Option<RaftVote>,
+) -> io::Result<VoteRequest<Types>> {
     let mut request = VoteRequest::new(vote_in(vote.vote)?, id_in(vote.last));
-    request.leadership_transfer = vote.transfer;
+    let previous_term = request.vote.leader_id.term.checked_sub(1);
+    request.leadership_transfer_from = own
+        .filter(|own| vote.transfer && own.committed && Some(own.leader_id.term) == previous_term);
     Ok(request)
 }
 
@@ -265,14 +278,17 @@ mod tests {
             format!("{:?}", append_in(sent).unwrap()),
             format!("{request:?}")
         );
+        let (previous, last) = (request.prev_log_id, request.last_log_id());
         for response in [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(Some(log_id(1, 2))),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(raft_vote(9, 3, false)),
+            Ok(last),
+            Err(AppendError::Conflict {
+                log_id: log_id(6, 40),
+                hint: None,
+            }),
+            Err(AppendError::HigherVote(raft_vote(9, 3, false))),
         ] {
             assert_eq!(
-                appended_in(appended_out(response.clone(), 3, false)).unwrap(),
+                appended_in(appended_out(response.clone(), 3, false), previous, last).unwrap(),
                 response
             );
         }
@@ -280,11 +296,30 @@ mod tests {
         assert_eq!(voted_in(voted_out(vote.clone(), 3)).unwrap(), vote);
     }
 
+    #[test]
+    fn transfer_overrides_only_the_lease_of_the_previous_term() {
+        let overrides = |transfer, own_term| {
+            let vote = Some(vote_out(&raft_vote(8, 3, false)));
+            let own = Some(raft_vote(own_term, 1, true));
+            let request = vote_request_in(
+                peer::Vote {
+                    vote,
+                    last: None,
+                    transfer,
+                },
+                own,
+            );
+            request.unwrap().leadership_transfer_from == own
+        };
+        assert!(overrides(true, 7));
+        assert!(!overrides(false, 7) && !overrides(true, 6) && !overrides(true, 8));
+    }
+
     /// An empty response is a failure, never a grant or a success.
     #[test]
     fn empty_response_grants_nothing() {
         let empty = reply::What::Appended(peer::Appended::default());
-        assert!(appended_in(empty).is_err());
+        assert!(appended_in(empty, None, None).is_err());
         let empty = reply::What::Voted(peer::Voted::default());
         assert!(voted_in(empty).is_err());
         let other = reply::What::Transferred(peer::Transferred {});

@@ -10,14 +10,21 @@
 //! * a task that panicked fails the run, unless it was joined;
 //! * virtual time advances only when no task can run.
 //!
-//! Elsewhere: the tasks of one node (`scope`), what a crash leaves on disk (`disk`), what happens
-//! to messages (`net`).
+//! Elsewhere: the order of tasks and timers (`executor`), the tasks of one node (`scope`), disks and
+//! messages (`minikv_sim`).
 
+mod executor;
+mod machine;
 mod scope;
 mod world;
 
+pub(super) use executor::Executor;
+pub use executor::{Timer, virtual_time};
+pub use machine::Machine;
 pub use scope::{Entered, Killed, Scope, outside_scopes};
 pub(super) use scope::{TaskRef, local_time, spawn, world_time};
 pub use world::active;
-pub use world::{Active, Sim, enter, run, run_traced, set_wall_offset_ms, take_panics};
-pub(super) use world::{heard_panic, panicked, random, seed, wall_ms};
+pub use world::{
+    Active, Sim, enter, run, run_traced, set_machine, set_wall_offset_ms, take_panics,
+};
+pub(super) use world::{heard_panic, machine, panicked, random, wall_ms};

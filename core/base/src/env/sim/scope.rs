@@ -22,11 +22,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use openraft_rt::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 
-use super::world;
+use super::{executor, world};
 use crate::env::task;
 
 thread_local! {
@@ -387,7 +385,7 @@ pub(in crate::env) fn spawn(future: BoxFuture<'static, ()>) -> TaskRef {
             id: 0,
             state,
         });
-        drop(SimRuntime::spawn(Task(slot.clone())));
+        executor::spawn(Box::pin(Task(slot.clone())));
         return TaskRef(slot);
     };
     let id = shared.members.lock().next_id();
@@ -406,7 +404,7 @@ pub(in crate::env) fn spawn(future: BoxFuture<'static, ()>) -> TaskRef {
     if dead {
         slot.drop_future();
     } else {
-        drop(SimRuntime::spawn(Task(slot.clone())));
+        executor::spawn(Box::pin(Task(slot.clone())));
     }
     TaskRef(slot)
 }

@@ -4,12 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::time::Duration;
 
-use openraft_rt::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-use super::scope;
+use super::{Executor, Machine, scope};
 
 /// The wall clock of a simulation starts on 2026-11-01, midnight UTC.
 const WALL_START_MS: i64 = 1_793_491_200_000;
@@ -26,6 +24,7 @@ struct World {
     /// The generator for shuffling tasks. It is separate from `rng`, so that shuffling does not
     /// change the program's random numbers.
     shuffle: Option<SmallRng>,
+    machine: Machine,
     wall_offset_ms: i64,
     panics: Vec<String>,
 }
@@ -43,9 +42,13 @@ pub fn active() -> bool {
     ACTIVE.get()
 }
 
-/// The seed of the simulation on this thread.
-pub(in crate::env) fn seed() -> Option<u64> {
-    active().then(|| with_world(|world| world.seed))
+pub(in crate::env) fn machine() -> Machine {
+    with_world(|world| world.machine)
+}
+
+/// Sets the size of every node's machine. Call it before the first node starts.
+pub fn set_machine(machine: Machine) {
+    with_world(|world| world.machine = machine);
 }
 
 /// Draws from the seeded random numbers.
@@ -108,7 +111,6 @@ pub struct Active(());
 /// Begins a simulation on this thread without running anything. For openraft's test suites, which create their own
 /// runtimes. Other code calls [`run`].
 ///
-///
 /// # Panics
 /// If a simulation already runs on this thread.
 pub fn enter(seed: u64) -> Active {
@@ -122,6 +124,7 @@ fn enter_with(seed: u64, shuffled: bool) -> Active {
         seed,
         rng: SmallRng::seed_from_u64(seed),
         shuffle,
+        machine: Machine::default(),
         wall_offset_ms: 0,
         panics: Vec::new(),
     };
@@ -181,11 +184,13 @@ impl Sim {
     /// If `future` panics, if a task panicked and was never joined, or if all tasks wait forever.
     pub fn run<F: Future>(self, future: F) -> (F::Output, Vec<String>) {
         let active = enter_with(self.seed, self.shuffled);
-        let mut runtime = SimRuntime::with_seed(self.seed);
-        runtime.record_trace(self.traced);
-        let output = runtime.block_on(future);
-        let trace = runtime.take_trace();
-        drop(runtime);
+        let executor = Executor::new();
+        if self.traced {
+            executor.start_trace();
+        }
+        let output = executor.block_on(future);
+        let trace = executor.take_trace();
+        drop(executor);
         let panics = take_panics();
         assert!(
             panics.is_empty(),
