@@ -30,6 +30,7 @@ use minikv_state::entry::Body;
 use minikv_state::intent::{TxnRef, TxnState, txn_name};
 use minikv_state::{command, read};
 use minikv_storage::log::WriteKind;
+use time::{OffsetDateTime, PrimitiveDateTime};
 
 use crate::group::Group;
 use crate::group::propose::Ticket;
@@ -286,14 +287,10 @@ fn timed_out() -> KvError {
 
 /// The time in UTC, with a number if that name is taken.
 fn default_name(now_ms: u64, is_taken: impl Fn(&str) -> bool) -> String {
-    let (mut days, seconds) = (now_ms / 86_400_000, now_ms / 1000 % 86_400);
-    // The calendar repeats every 400 years.
-    let (mut year, mut month) = (1970 + days / 146_097 * 400, 1);
-    days %= 146_097;
-    while let Some(rest) = days.checked_sub(days_in(year, month)) {
-        (days, year, month) = (rest, year + month / 12, month % 12 + 1);
-    }
-    let (day, hour, minute, second) = (days + 1, seconds / 3600, seconds / 60 % 60, seconds % 60);
+    let now = OffsetDateTime::from_unix_timestamp((now_ms / 1000) as i64)
+        .unwrap_or(PrimitiveDateTime::MAX.assume_utc());
+    let (year, month, day) = (now.year(), u8::from(now.month()), now.day());
+    let (hour, minute, second) = now.to_hms();
     let time = format!("{year}-{month:02}-{day:02}T{hour:02}-{minute:02}-{second:02}Z");
     let (mut name, mut number) = (time.clone(), 1);
     while is_taken(&name) {
@@ -303,11 +300,16 @@ fn default_name(now_ms: u64, is_taken: impl Fn(&str) -> bool) -> String {
     name
 }
 
-fn days_in(year: u64, month: u64) -> u64 {
-    let is_leap = year.is_multiple_of(if year.is_multiple_of(100) { 400 } else { 4 });
-    match month {
-        2 => 28 + u64::from(is_leap),
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_name_is_the_time_in_utc() {
+        let name = |ms| default_name(ms, |_| false);
+        assert_eq!(name(0), "1970-01-01T00-00-00Z");
+        assert_eq!(name(951_868_799_999), "2000-02-29T23-59-59Z");
+        assert_eq!(name(4_107_542_400_000), "2100-03-01T00-00-00Z");
+        assert!(name(u64::MAX).ends_with("9999-12-31T23-59-59Z"));
     }
 }
