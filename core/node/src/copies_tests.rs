@@ -365,7 +365,17 @@ fn silent_node_costs_a_reader_one_timeout_for_all_groups() {
 /// Found by seed 751431.
 #[test]
 fn cleanup_survives_a_power_cut_after_a_failed_fsync_of_the_data_directory() {
-    let after_cut = run(8, async {
+    check_cleanup_after_a_failed_fsync(None);
+}
+
+#[test]
+fn cleanup_survives_a_failed_fsync_while_two_groups_receive_snapshots() {
+    check_cleanup_after_a_failed_fsync(Some(GroupId::DIRECTORY));
+}
+
+/// `other` receives a snapshot at the same time as `GROUP`.
+fn check_cleanup_after_a_failed_fsync(other: Option<GroupId>) {
+    let after_cut = run(8, async move {
         let (ahead, disk) = (disk(8), disk(9));
         let ahead = Node::start(ahead.env(), options()).await.unwrap();
         let node = Node::start(disk.env(), options()).await.unwrap();
@@ -384,16 +394,25 @@ fn cleanup_survives_a_power_cut_after_a_failed_fsync_of_the_data_directory() {
         let offered = group(&ahead).replica.outgoing_snapshot();
         let manifest = offered.export().manifest();
         let receive = || snapshot_receiver::receive(&member.replica, &*offered, &manifest);
-        // The data directory is synced second.
-        disk.fail_next(OpKind::SyncDir, Fault::Delay(Duration::ZERO));
+        let other_fails = async {
+            let Some(id) = other else { return false };
+            let [from, to] = [&ahead, &node].map(|node| node.router.groups.get(id).unwrap());
+            let offered = from.replica.outgoing_snapshot();
+            let manifest = offered.export().manifest();
+            snapshot_receiver::receive(&to.replica, &*offered, &manifest)
+                .await
+                .is_err()
+        };
+        // The second fsync is that of the data directory, unless the other group overtakes the first.
+        disk.fail_next(OpKind::SyncDir, Fault::Delay(Duration::from_millis(50)));
         disk.fail_next(OpKind::SyncDir, Fault::Eio);
-        assert!(receive().await.is_err());
-        snapshot_receiver::remove_received(&member.replica).unwrap();
-        member
-            .replica
-            .install(receive().await.unwrap())
-            .await
-            .unwrap();
+        let (mut received, other_failed) = futures::future::join(receive(), other_fails).await;
+        assert_ne!(received.is_err(), other_failed);
+        if received.is_err() {
+            snapshot_receiver::remove_received(&member.replica).unwrap();
+            received = receive().await;
+        }
+        member.replica.install(received.unwrap()).await.unwrap();
         disk.after_power_cut(&PowerCut::None)
     });
     run(9, async move {

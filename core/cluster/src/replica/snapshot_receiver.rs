@@ -26,6 +26,7 @@ use minikv_storage::engine::incoming::{IncomingCheckpoint, ReceivedCheckpoint};
 use minikv_storage::engine::manifest::EngineManifest;
 use minikv_storage::engine::{EngineError, View};
 use minikv_storage::log::{Hold, LogItem, LogLocation, OverlayLoan};
+use tokio::sync::MutexGuard;
 
 use super::payload_set::PayloadSet;
 use super::snapshot_sender::{PIECE_BYTES, SnapshotError, SnapshotSource};
@@ -57,6 +58,42 @@ pub struct ReceivedSnapshot {
     pub _loan: Option<OverlayLoan>,
 }
 
+/// One group's turn to create its receive directory.
+///
+/// A failed fsync can lose every new name in a directory, and a later fsync does not bring it back.
+/// The groups share the parent, so each makes its names durable or removes them before the next begins.
+struct DirectoryCreation<'a> {
+    replica: &'a Replica,
+    /// False for an older directory, which may record that a cleanup is due.
+    remove_on_drop: bool,
+    _turn: MutexGuard<'a, ()>,
+}
+
+impl<'a> DirectoryCreation<'a> {
+    async fn begin(replica: &'a Replica) -> io::Result<DirectoryCreation<'a>> {
+        let turn = replica.store.creating_snapshot_dir.lock().await;
+        Ok(DirectoryCreation {
+            replica,
+            remove_on_drop: !has_directory(replica)?,
+            _turn: turn,
+        })
+    }
+
+    fn keep(&mut self) {
+        self.remove_on_drop = false;
+    }
+}
+
+impl Drop for DirectoryCreation<'_> {
+    fn drop(&mut self) {
+        if self.remove_on_drop
+            && let Err(error) = remove_received(self.replica)
+        {
+            tracing::warn!(group = %self.replica.id, %error, "could not remove the files of a received snapshot");
+        }
+    }
+}
+
 /// Fetches a checkpoint and the payloads that it references. Durable when this returns; no row has
 /// changed yet.
 pub fn receive<'a>(
@@ -72,6 +109,7 @@ pub fn receive<'a>(
             manifest.runs.iter().map(|run| run.len).sum()
         };
         let above = dir.parent().unwrap_or(dir);
+        let mut creation = DirectoryCreation::begin(replica).await?;
         disk.create_dir_all(above)?;
         let free = disk.space(above)?.free;
         // Require three times the checkpoint's size: two copies of every file, plus a margin for the
@@ -83,6 +121,8 @@ pub fn receive<'a>(
         for dir in above.ancestors().take(2) {
             disk.sync_dir(dir).await?;
         }
+        creation.keep();
+        drop(creation);
         for (file, len) in incoming.files().collect::<Vec<_>>().into_iter().enumerate() {
             let mut at = 0;
             while at < len {
@@ -243,12 +283,8 @@ impl NamedStages {
 /// After an installation, drops the data that the new rows do not reference, and then removes the
 /// receive directory. Does nothing if that directory does not exist.
 pub async fn clean_up(replica: &Replica) -> io::Result<()> {
-    let SnapshotDir { disk, dir } = &replica.snapshot_dir;
-    if let Err(error) = disk.list(dir) {
-        return match error.kind() {
-            io::ErrorKind::NotFound => Ok(()),
-            _ => Err(error),
-        };
+    if !has_directory(replica)? {
+        return Ok(());
     }
     // Read the applied index before the rows. Data written up to this index is then either
     // referenced by these rows or not referenced at all.
@@ -261,7 +297,9 @@ pub async fn clean_up(replica: &Replica) -> io::Result<()> {
 
 /// Removes a snapshot that was not installed.
 pub fn remove_received(replica: &Replica) -> io::Result<()> {
-    remove_directory(replica)?;
+    if has_directory(replica)? {
+        remove_directory(replica)?;
+    }
     // If the fsync of the parent's name failed, only creating it again can make it durable.
     let SnapshotDir { disk, dir } = &replica.snapshot_dir;
     match dir.parent().map_or(Ok(()), |parent| disk.remove(parent)) {
@@ -275,6 +313,14 @@ pub fn remove_received(replica: &Replica) -> io::Result<()> {
             Ok(())
         }
         removed => removed,
+    }
+}
+
+fn has_directory(replica: &Replica) -> io::Result<bool> {
+    let SnapshotDir { disk, dir } = &replica.snapshot_dir;
+    match disk.list(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        listed => listed.map(|_| true),
     }
 }
 

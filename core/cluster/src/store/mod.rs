@@ -58,6 +58,8 @@ pub struct LocalStore {
     pub places: LocationIndex,
     pub damage: DamageNotes,
     pub repair_budget: RepairBudget,
+    /// Held while a group creates and fsyncs the directory into which it receives a snapshot.
+    pub(crate) creating_snapshot_dir: tokio::sync::Mutex<()>,
     pub(crate) index_catalog: index_catalog::IndexCatalog,
     /// All groups on this node, tracked because the locations of their unapplied entries are not
     /// recorded yet. The references are weak: the groups hold this store, and a cycle would keep a
@@ -126,6 +128,7 @@ impl LocalStore {
             places,
             damage: DamageNotes::default(),
             repair_budget: RepairBudget::default(),
+            creating_snapshot_dir: tokio::sync::Mutex::new(()),
             index_catalog: index_catalog::IndexCatalog::new(),
             groups: RwLock::default(),
             recovered: Mutex::default(),
