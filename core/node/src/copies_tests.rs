@@ -13,7 +13,7 @@ use minikv_base::env::clock;
 use minikv_base::env::{Env, task};
 use minikv_base::ids::{GroupId, NodeId, PayloadId, VShard};
 use minikv_cluster::chunk::fetch;
-use minikv_cluster::group::{Group, checkpoint};
+use minikv_cluster::group::{Group, MemberStatus, checkpoint};
 use minikv_cluster::repair::completeness;
 use minikv_cluster::replica::snapshot_receiver;
 use minikv_cluster::store::search::Completeness;
@@ -22,6 +22,7 @@ use minikv_sim::{Delivery, Fault, OpKind, Poller, PowerCut, Scope, SimDisk, SimN
 use minikv_state::read;
 use minikv_storage::log::{LogEntry, LogId, LogItem};
 
+use super::boot::diverged;
 use super::cluster_tests::Nodes;
 use super::storage::Storage;
 use super::tests::{get, make_bucket, put};
@@ -510,5 +511,17 @@ fn log_is_purged_despite_frequent_checkpoints() {
         }
         assert!(nodes.node(1).log.log_state(GROUP).purged.is_some());
         assert!((10..40).contains(&useful), "{useful}");
+    });
+}
+
+#[test]
+fn replica_stays_diverged_when_it_is_refused_for_another_reason() {
+    run(10, async {
+        let node = Node::start(disk(10).env(), options()).await.unwrap();
+        let member = group(&node);
+        assert!(!diverged::is_stopped(&member));
+        diverged::raise_alert(&member);
+        member.set_status(MemberStatus::Refused("the node was removed".to_owned()));
+        assert!(diverged::is_stopped(&member));
     });
 }

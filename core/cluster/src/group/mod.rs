@@ -140,6 +140,9 @@ pub struct Group {
     pub(crate) installer: Arc<Installer>,
     rounds: Arc<Rounds>,
     status: RwLock<MemberStatus>,
+    /// Whether the replica was stopped because its leader lacks entries that it has committed.
+    #[doc(hidden)]
+    pub diverged: AtomicBool,
     raft: RwLock<Option<RaftHandle>>,
     raft_replaced: Notify,
     state_changed: Notify,
@@ -179,6 +182,7 @@ impl Group {
             installer: Arc::default(),
             rounds: Arc::default(),
             status: RwLock::new(MemberStatus::Starting),
+            diverged: AtomicBool::new(false),
             raft: RwLock::new(None),
             raft_replaced: Notify::new(),
             state_changed: Notify::new(),

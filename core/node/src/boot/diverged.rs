@@ -5,6 +5,8 @@
 //!
 //! Always true: a diverged replica is never repaired, restarted or deleted automatically.
 
+use std::sync::atomic::Ordering;
+
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::{Group, MemberStatus};
 use minikv_cluster::replica::peers::PeerError;
@@ -110,10 +112,11 @@ pub(crate) async fn check_receiver(
 }
 
 pub(crate) fn is_stopped(group: &Group) -> bool {
-    matches!(group.status(), MemberStatus::Refused(why) if why == DIVERGED)
+    group.diverged.load(Ordering::Acquire)
 }
 
-fn raise_alert(group: &Group) {
+pub(crate) fn raise_alert(group: &Group) {
+    group.diverged.store(true, Ordering::Release);
     tracing::error!(group = %group.id, "{DIVERGED}");
     group.set_status(MemberStatus::Refused(DIVERGED.to_owned()));
 }
