@@ -27,6 +27,8 @@ pub(super) enum PathAction {
     Attach(Label),
     /// The text says why the path is not used.
     Reject(String),
+    /// Like `Reject`, for an empty path that may be the mount point of a missing drive.
+    AwaitMount(String),
 }
 
 /// `attached` has the path of each drive that is in use, other than these. Nothing is formatted unless
@@ -66,7 +68,7 @@ pub(super) fn identify(
         }
         (Ok(DriveContents::Empty), _) => match one.expected.or(missing.copied()) {
             None => PathAction::Format,
-            Some(id) if one.expected.is_none() => PathAction::Reject(format!(
+            Some(id) if one.expected.is_none() => PathAction::AwaitMount(format!(
                 "{MAY_BE_MOUNT_POINT} of {}, which is missing; mount that drive, or run `minikv drive add {}` if this is a new disk",
                 number(id).map_or_else(|| "another drive".to_owned(), |number| format!("drive {number}")),
                 one.path
@@ -83,4 +85,23 @@ pub(super) fn identify(
     }
     };
     paths.iter().map(action).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_empty_path_awaits_a_mount_while_a_drive_is_missing() {
+        let paths = [None, Some(DriveId(7))].map(|expected| InspectedPath {
+            path: "/mnt/d1".to_owned(),
+            expected,
+            contents: Ok(DriveContents::Empty),
+        });
+        let actions = identify(&paths, 1, BTreeMap::new(), &[DriveId(7)], |_| None);
+        assert!(matches!(
+            actions[..],
+            [PathAction::AwaitMount(_), PathAction::Reject(_)]
+        ));
+    }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use minikv_base::env::disk::Disk;
 use minikv_base::env::{clock, task};
@@ -15,7 +16,6 @@ use minikv_storage::mirrored_file::{MirroredFile, MirroredRead};
 use prost::Message;
 
 use super::LocalDrives;
-use super::identify::MAY_BE_MOUNT_POINT;
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvDR";
@@ -116,8 +116,7 @@ impl LocalDrives {
     /// Records the possible mount points of a drive as removed with it, so that only a command formats them.
     pub(super) fn retire_mount_points(&self, known: &mut KnownDrives, removed: DriveId) {
         for path in self.paths() {
-            let why = path.drive.health().offline.unwrap_or_default();
-            if path.expected().is_none() && why.starts_with(MAY_BE_MOUNT_POINT) {
+            if path.expected().is_none() && path.awaits_mount.load(Ordering::Relaxed) {
                 tracing::warn!(
                     path = path.text(),
                     "this empty directory stays unused; run `minikv drive add` if it is a new disk"

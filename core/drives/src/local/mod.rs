@@ -59,6 +59,8 @@ pub(crate) struct DrivePath {
     expected: AtomicU64,
     /// Whether an operator has removed that drive.
     is_removed: AtomicBool,
+    /// Whether it was last left unused because a missing drive may belong here.
+    awaits_mount: AtomicBool,
     scrubbed_ms: AtomicU64,
     /// The sum of the drive's counters, and when it was last in use.
     last_use: Mutex<(u64, Instant)>,
@@ -170,6 +172,7 @@ impl LocalDrives {
                 drive: Arc::new(Drive::new(disk.clone(), path.components().collect())),
                 expected: AtomicU64::new(0),
                 is_removed: AtomicBool::new(false),
+                awaits_mount: AtomicBool::new(false),
                 scrubbed_ms: AtomicU64::new(0),
                 last_use: Mutex::new((0, clock::now())),
                 orphans: Mutex::default(),

@@ -120,7 +120,7 @@ impl LocalDrives {
             return Ok(());
         }
         let loaded = clock::timeout(MAP_TIMEOUT, self.node.drives().reload_map()).await;
-        let why = if let Ok(Ok(map)) = loaded {
+        let instead = if let Ok(Ok(map)) = loaded {
             let mut missing = self.missing_records(&map, inspection);
             let Some(first) = missing.first() else {
                 return Ok(());
@@ -132,13 +132,14 @@ impl LocalDrives {
             missing.retain(|one| known.drives.iter().all(|other| other.drive != one.drive));
             self.update_known(known, |known| known.drives.extend(missing))
                 .await?;
-            why
+            PathAction::AwaitMount(why)
         } else {
-            "the directory is empty, and will be formatted once the cluster confirms that none of this node's drives is missing".to_owned()
+            let why = "the directory is empty, and will be formatted once the cluster confirms that none of this node's drives is missing";
+            PathAction::Reject(why.to_owned())
         };
         for (_, action) in &mut inspection.0 {
             if *action == PathAction::Format {
-                *action = PathAction::Reject(why.clone());
+                *action = instead.clone();
             }
         }
         Ok(())
@@ -321,6 +322,8 @@ impl LocalDrives {
     ) -> io::Result<()> {
         let is_read_only = self.node.options.read_only.is_some();
         let labeled = inspection.0.into_iter().map(|(path, action)| async move {
+            let awaits_mount = matches!(action, PathAction::AwaitMount(_));
+            path.awaits_mount.store(awaits_mount, Ordering::Relaxed);
             let label = match action {
                 PathAction::Attach(found) => {
                     let id = DriveId(found.drive);
@@ -339,7 +342,7 @@ impl LocalDrives {
                     let formatted = path.drive.format(label.clone()).await;
                     formatted.map(|()| label).map_err(|error| error.to_string())
                 }
-                PathAction::Reject(why) => Err(why),
+                PathAction::Reject(why) | PathAction::AwaitMount(why) => Err(why),
             };
             label
                 .map_err(|why| reject(&path, why))
