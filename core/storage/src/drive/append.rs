@@ -252,7 +252,7 @@ impl Drive {
             match file.and_then(|file| file.len()) {
                 Ok(len) => Ok(Some(len)),
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-                Err(error) => Err(state.read_failed(name, error.to_string())),
+                Err(error) => Err(state.read_failed(name, error)),
             }
         }))
         .await

@@ -9,6 +9,7 @@
 //! Elsewhere: fragment files (`read`, `write`, `append`), when a drive is probed or attached (`minikv-drives`).
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -35,7 +36,7 @@ const WRITE_THREADS: usize = 4;
 /// Long enough for a sleeping hard disk to spin up.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-pub(super) const NOT_RESPONDING: &str = "it is not responding";
+const NOT_RESPONDING: &str = "it is not responding";
 /// With more suspect files than this, all files are checked instead.
 const MAX_SUSPECTS: usize = 4096;
 
@@ -57,6 +58,19 @@ pub struct DriveHealth {
     pub written_bytes: u64,
     /// Bytes in fragment files, as of the last listing and the changes since.
     pub fragment_bytes: u64,
+}
+
+pub(super) enum DriveReadError {
+    TimedOut(DriveError),
+    Failed(DriveError),
+}
+
+impl DriveReadError {
+    pub(super) fn into_inner(self) -> DriveError {
+        match self {
+            Self::TimedOut(error) | Self::Failed(error) => error,
+        }
+    }
 }
 
 pub struct Drive {
@@ -301,14 +315,24 @@ impl Drive {
         &self,
         work: BoxFuture<'static, Result<T, DriveError>>,
     ) -> Result<T, DriveError> {
-        let finished = self.reads.run(READ_TIMEOUT, work).await;
-        finished.unwrap_or_else(|| {
-            if descriptors::are_exhausted() {
-                return Err(no_descriptor());
+        self.read_with_deadline(work)
+            .await
+            .map_err(DriveReadError::into_inner)
+    }
+
+    /// Like `on_read_thread`, but tells a timeout from other errors.
+    pub(super) async fn read_with_deadline<T: Send + 'static>(
+        &self,
+        work: BoxFuture<'static, Result<T, DriveError>>,
+    ) -> Result<T, DriveReadError> {
+        match self.reads.run(READ_TIMEOUT, work).await {
+            Some(finished) => finished.map_err(DriveReadError::Failed),
+            None if descriptors::are_exhausted() => Err(DriveReadError::Failed(no_descriptor())),
+            None => {
+                self.reads.take_overdue(READ_TIMEOUT);
+                Err(DriveReadError::TimedOut(self.read_timed_out()))
             }
-            self.reads.take_overdue(READ_TIMEOUT);
-            Err(self.read_timed_out())
-        })
+        }
     }
 
     /// Takes the drive offline if a read hangs whose caller no longer waits for it, usually because it
@@ -401,7 +425,7 @@ impl DriveState {
     }
 
     /// Classifies a file that could not be read or verified.
-    pub(super) fn read_failed(&self, name: FragmentName, what: String) -> DriveError {
+    pub(super) fn read_failed(&self, name: FragmentName, what: impl Display) -> DriveError {
         self.files.close(&name);
         if let Err(offline) = self.probe() {
             return offline;

@@ -15,7 +15,7 @@ use minikv_base::env::{clock, descriptors, task};
 use minikv_base::ids::VShard;
 use parking_lot::Mutex;
 
-use super::device::{DriveState, NOT_RESPONDING};
+use super::device::{DriveReadError, DriveState};
 use super::layout::{BLOCK_BYTES, BLOCKS_PER_READ, PackLayout, SlotBlocks, blocks_per_read};
 use super::name::{self, FRAGMENTS};
 use super::trailer::FOOTER;
@@ -27,6 +27,21 @@ pub static READ_BUFFERS: BufferPool =
 
 const MAX_OPEN_FILES: usize = 64;
 const MAX_STALLS: u32 = 2;
+
+/// Why a fragment file could not be read.
+#[derive(Debug, thiserror::Error)]
+enum FileFault {
+    #[error("the file is missing")]
+    Missing,
+    #[error("the file is too short")]
+    TooShort,
+    #[error("malformed: end of a fragment")]
+    NoTrailer,
+    #[error("{0}")]
+    Corrupt(String),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
 
 /// Recently read files. A read of cached pages through one of them needs no thread.
 #[derive(Default)]
@@ -90,12 +105,12 @@ impl BlockRead {
         BlockRead { blocks, offset }
     }
 
-    fn check(&self, buffer: &[u8], read: io::Result<usize>) -> Result<(), String> {
-        if read.map_err(|error| error.to_string())? < buffer.len() {
-            return Err("the file is too short".to_owned());
+    fn check(&self, buffer: &[u8], read: io::Result<usize>) -> Result<(), FileFault> {
+        if read? < buffer.len() {
+            return Err(FileFault::TooShort);
         }
         let verified = self.blocks.verify(self.offset, buffer);
-        verified.map_err(|at| format!("checksum mismatch at offset {at}"))
+        verified.map_err(|at| FileFault::Corrupt(format!("checksum mismatch at offset {at}")))
     }
 }
 
@@ -123,7 +138,9 @@ impl Drive {
         if let Some(queued) = self.state.appends.read(&name, &range) {
             buffer.copy_from_slice(&queued);
             let checked = read.check(&buffer, Ok(queued.len()));
-            return checked.map(|()| buffer).map_err(DriveError::Damaged);
+            return checked
+                .map(|()| buffer)
+                .map_err(|what| DriveError::Damaged(what.to_string()));
         }
         let open = self.state.files.get(&name);
         if let Some(cached) = open
@@ -166,12 +183,12 @@ impl Drive {
     pub async fn has_block_at(&self, name: FragmentName, offset: u64) -> Result<bool, DriveError> {
         let state = self.state.clone();
         self.on_read_thread(Box::pin(async move {
-            let failed = |what| state.read_failed(name, what);
+            let failed = |what: FileFault| state.read_failed(name, what);
             let file = state.open(&name).map_err(failed)?;
             let mut block = vec![0; super::PAGE_BLOCK_BYTES as usize];
             file.readable().await;
             let len = file.read_at(&mut block, offset);
-            let len = len.map_err(|error| failed(error.to_string()))?;
+            let len = len.map_err(|error| failed(FileFault::Io(error)))?;
             let read = BlockRead::new(&name, super::PAGE_BLOCK_BYTES, offset);
             Ok(read.check(&block, Ok(len)).is_ok())
         }))
@@ -185,7 +202,7 @@ impl Drive {
         self.on_read_thread(Box::pin(async move {
             let read = state.open_with_trailer(&name).await;
             let (_, _, bytes) = read.map_err(|what| {
-                if what != NO_TRAILER {
+                if !matches!(what, FileFault::NoTrailer) {
                     return state.suspect_after(name, what);
                 }
                 // It may be a file that was appended to, which is no fault of the drive.
@@ -227,21 +244,21 @@ impl Drive {
             )));
         }
         let verified = self.verify_blocks(name, committed).await;
-        if matches!(&verified, Err(DriveError::Unavailable(why)) if why == NOT_RESPONDING) {
+        if matches!(verified, Err(DriveReadError::TimedOut(_))) {
             *self.state.stalled.lock() = Some((name, stalls + 1));
         } else if stalls > 0 {
             *self.state.stalled.lock() = None;
         }
-        verified
+        verified.map_err(DriveReadError::into_inner)
     }
 
     async fn verify_blocks(
         &self,
         name: FragmentName,
         committed: Option<PackLayout>,
-    ) -> Result<u64, DriveError> {
+    ) -> Result<u64, DriveReadError> {
         let state = self.state.clone();
-        let opened = self.on_read_thread(Box::pin(async move {
+        let opened = self.read_with_deadline(Box::pin(async move {
             let opened = match committed {
                 Some(layout) => state.open(&name).map(|file| (file, layout, 0)),
                 None => {
@@ -256,7 +273,7 @@ impl Drive {
             let (state, file, began) = (self.state.clone(), file.clone(), clock::now());
             let range = layout.file_range(&blocks);
             let read = BlockRead::new(&name, layout.block_bytes(), range.start);
-            self.on_read_thread(Box::pin(async move {
+            self.read_with_deadline(Box::pin(async move {
                 let mut buffer = READ_BUFFERS.take((range.end - range.start) as usize);
                 file.readable().await;
                 let result = file.read_uncached_at(&mut buffer, read.offset);
@@ -365,35 +382,38 @@ fn names_in(state: &DriveState, dir: &std::path::Path) -> Result<Vec<String>, Dr
 }
 
 impl DriveState {
-    fn open(&self, name: &FragmentName) -> Result<Arc<dyn File>, String> {
+    fn open(&self, name: &FragmentName) -> Result<Arc<dyn File>, FileFault> {
         let opened = self.disk.open(&name.path(&self.path), Open::Read);
         opened.map_err(|error| match error.kind() {
-            ErrorKind::NotFound => MISSING.to_owned(),
-            _ => error.to_string(),
+            ErrorKind::NotFound => FileFault::Missing,
+            _ => FileFault::Io(error),
         })
     }
 
     async fn open_with_trailer(
         &self,
         name: &FragmentName,
-    ) -> Result<(Arc<dyn File>, PackTrailer, Vec<u8>), String> {
+    ) -> Result<(Arc<dyn File>, PackTrailer, Vec<u8>), FileFault> {
         let file = self.open(name)?;
         file.readable().await;
-        let len = file.len().map_err(|error| error.to_string())?;
+        let len = file.len()?;
         let read_end = |buffer: &mut [u8]| {
             let at = len
                 .checked_sub(buffer.len() as u64)
-                .ok_or("the file is too short")?;
-            file.read_uncached_at(buffer, at)
-                .map_err(|error| error.to_string())
+                .ok_or(FileFault::TooShort)?;
+            file.read_uncached_at(buffer, at).map_err(FileFault::Io)
         };
         let mut footer = [0; FOOTER];
         read_end(&mut footer)?;
-        let mut bytes = vec![0; PackTrailer::len_from_footer(&footer).map_err(|_| NO_TRAILER)?];
+        let mut bytes =
+            vec![0; PackTrailer::len_from_footer(&footer).map_err(|_| FileFault::NoTrailer)?];
         read_end(&mut bytes)?;
-        let trailer = PackTrailer::decode(&bytes).map_err(|what| what.to_string())?;
+        let trailer =
+            PackTrailer::decode(&bytes).map_err(|what| FileFault::Corrupt(what.to_string()))?;
         if trailer.pack != name.pack || trailer.layout.body_len() + bytes.len() as u64 != len {
-            return Err("the trailer belongs to another file".to_owned());
+            return Err(FileFault::Corrupt(
+                "the trailer belongs to another file".to_owned(),
+            ));
         }
         Ok((file, trailer, bytes))
     }
@@ -412,13 +432,13 @@ impl DriveState {
         }
     }
 
-    fn count_damage(&self, name: FragmentName, what: String) -> DriveError {
+    fn count_damage(&self, name: FragmentName, what: FileFault) -> DriveError {
         // A reader with an outdated row may ask for a file that has moved.
-        self.health.lock().errors += u64::from(what != MISSING);
+        self.health.lock().errors += u64::from(!matches!(what, FileFault::Missing));
         self.read_failed(name, what)
     }
 
-    fn suspect_after(&self, name: FragmentName, what: String) -> DriveError {
+    fn suspect_after(&self, name: FragmentName, what: FileFault) -> DriveError {
         let error = self.count_damage(name, what);
         if matches!(error, DriveError::Damaged(_)) {
             self.suspect_unreadable(name);
@@ -426,6 +446,3 @@ impl DriveState {
         error
     }
 }
-
-const MISSING: &str = "the file is missing";
-const NO_TRAILER: &str = "malformed: end of a fragment";
