@@ -30,17 +30,30 @@ pub struct DriveFinding {
     pub fix: Option<String>,
 }
 
-/// How the finding about a node that is down begins. `minikv doctor` and the summary
-/// recognize it by this, and merge it with their own finding about the node.
+/// How the finding about a node that is down begins. `minikv doctor`, which has only the released
+/// JSON, recognizes it by this, and merges it with its own finding about the node.
 pub fn offline_node_subject(node: u64) -> String {
     format!("node {node}, which has ")
 }
 
+/// Where the effects of an outage are listed.
+#[derive(Clone, Copy)]
+enum Outage {
+    /// In the finding with this index.
+    Finding(usize),
+    /// In the caller's own report about this node.
+    Node(u64),
+}
+
+/// The effects of each node's outage, each after a semicolon.
+pub(crate) type OutageEffects = BTreeMap<u64, String>;
+
 #[derive(Default)]
 struct Findings {
     found: Vec<DriveFinding>,
-    /// The index of the last finding about an offline drive or node.
-    outage: Option<usize>,
+    /// The last offline drive or node.
+    outage: Option<Outage>,
+    effects: OutageEffects,
     nearly_full: usize,
 }
 
@@ -57,7 +70,12 @@ impl Findings {
     /// Adds a typical effect of an outage to the outage's finding, or as a warning if there is none.
     fn add_effect(&mut self, what: String, fix: &str) {
         match self.outage {
-            Some(index) => self.found[index].what.extend(["; ", what.as_str()]),
+            Some(Outage::Node(id)) => self
+                .effects
+                .entry(id)
+                .or_default()
+                .extend(["; ", what.as_str()]),
+            Some(Outage::Finding(index)) => self.found[index].what.extend(["; ", what.as_str()]),
             None => self.add(Severity::Warning, what, fix),
         }
     }
@@ -86,7 +104,7 @@ impl Findings {
             ),
         };
         if severity == Severity::Error {
-            self.outage = Some(self.found.len());
+            self.outage = Some(Outage::Finding(self.found.len()));
         }
         let subject = format!("drive {id} ({location}) is {}: ", state.name());
         self.add_problem(severity, &subject, problem, &fix);
@@ -150,6 +168,14 @@ pub(crate) fn counted(count: usize, noun: &str) -> String {
 }
 
 pub(crate) fn of_cluster(status: &ErasureStatus) -> Vec<DriveFinding> {
+    of_cluster_except(status, &[]).0
+}
+
+/// Leaves out the outages of the `offline` nodes, which the caller reports, and returns their effects.
+pub(crate) fn of_cluster_except(
+    status: &ErasureStatus,
+    offline: &[u64],
+) -> (Vec<DriveFinding>, OutageEffects) {
     let mut findings = Findings::default();
     findings.unreadable(status.unreadable_bytes);
     let mut of_silent_nodes: BTreeMap<u64, usize> = BTreeMap::new();
@@ -169,13 +195,17 @@ pub(crate) fn of_cluster(status: &ErasureStatus) -> Vec<DriveFinding> {
         }
     }
     for (node, drives) in of_silent_nodes {
+        if offline.contains(&node) {
+            findings.outage = Some(Outage::Node(node));
+            continue;
+        }
         let what = format!(
             "{}{}, is not responding",
             offline_node_subject(node),
             counted(drives, "drive")
         );
         let fix = "start the node; `minikv cluster status` shows why it is down";
-        findings.outage = Some(findings.found.len());
+        findings.outage = Some(Outage::Finding(findings.found.len()));
         findings.add(Severity::Error, what, fix);
     }
     findings.degraded(status.degraded_bytes, status.rebuilding_bytes > 0);
@@ -204,7 +234,8 @@ pub(crate) fn of_cluster(status: &ErasureStatus) -> Vec<DriveFinding> {
             findings.add_problem(Severity::Warning, "", warning, "");
         }
     }
-    findings.finish()
+    let effects = std::mem::take(&mut findings.effects);
+    (findings.finish(), effects)
 }
 
 /// Whether the warning says that a node with an offline drive lacks a copy of its data directory.
@@ -319,6 +350,9 @@ mod tests {
             problems(&status),
             [format!("{cause}; {}", effects.join("; "))]
         );
+        let (others, of_nodes) = of_cluster_except(&status, &[2]);
+        assert_eq!(others, []);
+        assert_eq!(of_nodes[&2], format!("; {}", effects.join("; ")));
         status.unreadable_bytes = 2048;
         assert!(problems(&status)[0].starts_with("2.0 KiB of objects are unreadable"));
     }

@@ -37,6 +37,8 @@ pub(super) struct StoreFacts {
     pub conditions: BTreeMap<u64, Condition>,
     /// Those of this server.
     pub checks: Vec<Check>,
+    /// Whether the cluster rejects this server. Otherwise its check `cluster` fails only without a majority.
+    pub is_refused: bool,
     pub has_drives: bool,
     pub erasure: Option<ErasureOverview>,
     pub projection: SpaceProjection,
@@ -128,6 +130,7 @@ impl StoreFacts {
                     .unwrap_or_default(),
                 conditions,
                 checks: state.probes.checks(),
+                is_refused: node.refused().is_some(),
                 has_drives,
                 erasure,
                 usage,

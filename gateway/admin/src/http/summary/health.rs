@@ -17,9 +17,7 @@ use super::{SpaceSummary, StoreFacts};
 use crate::http::cluster::clock_error;
 use crate::http::cluster_status::NodeLine;
 use crate::http::drives::Severity::{self, Error, Warning};
-use crate::http::drives::findings::{
-    self, DriveFinding, LOW_FREE_PERCENT, counted, offline_node_subject,
-};
+use crate::http::drives::findings::{self, DriveFinding, LOW_FREE_PERCENT, OutageEffects, counted};
 
 const LOST_EVENTS_SHOWN_MS: u64 = 24 * 3_600_000;
 const LAG_LIMIT_MS: u64 = 15 * 60_000;
@@ -58,18 +56,25 @@ pub struct StoreProblem {
 impl HealthSummary {
     pub(super) fn new(facts: &StoreFacts, space: &SpaceSummary) -> HealthSummary {
         let packs = facts.erasure.as_ref().map(|erasure| &erasure.status);
-        let mut of_drives = packs.map(findings::of_cluster).unwrap_or_default();
+        let present = facts.cluster.present_nodes();
+        let offline: Vec<u64> = present
+            .clone()
+            .filter(|node| !node.is_up())
+            .map(|node| node.id)
+            .collect();
+        let (of_drives, effects) = packs
+            .map(|packs| findings::of_cluster_except(packs, &offline))
+            .unwrap_or_default();
         let mut list = ProblemList {
             facts,
             problems: Vec::new(),
         };
         list.cluster();
-        let present = facts.cluster.present_nodes();
         for node in present.clone() {
             if node.is_up() {
                 list.running_node(node)
             } else {
-                list.offline_node(node, &mut of_drives)
+                list.offline_node(node, &effects)
             }
         }
         list.conditions();
@@ -220,13 +225,10 @@ impl ProblemList<'_> {
         }
     }
 
-    /// Absorbs the finding about the node's drives, which lists the effects after a semicolon.
-    fn offline_node(&mut self, node: &NodeLine, of_drives: &mut Vec<DriveFinding>) {
-        let (id, subject) = (node.id, offline_node_subject(node.id));
-        let mut what = format!("node {id} ({}) is offline", node.address);
-        for finding in of_drives.extract_if(.., |finding| finding.what.starts_with(&subject)) {
-            what.extend(finding.what.find("; ").map(|at| &finding.what[at..]));
-        }
+    fn offline_node(&mut self, node: &NodeLine, effects: &OutageEffects) {
+        let id = node.id;
+        let effects = effects.get(&id).map_or("", String::as_str);
+        let what = format!("node {id} ({}) is offline{effects}", node.address);
         let fix = format!(
             "start it; if its data is lost, run `minikv server --join TOKEN@HOST:9002 --replace {id}` with an empty directory (the Helm chart does both)"
         );
@@ -342,7 +344,7 @@ impl ProblemList<'_> {
             match check.name.as_str() {
                 // These are in the report of every node.
                 "room" | "disk" | "groups" => {}
-                "cluster" if !self.facts.has_quorum() && why.contains("majority") => {}
+                "cluster" if !self.facts.has_quorum() && !self.facts.is_refused => {}
                 "clock" => self.add(
                     "cluster",
                     Warning,

@@ -8,6 +8,7 @@ use minikv_service::outbound::dropped::DroppedEvents;
 use serde_json::json;
 
 use super::*;
+use crate::http::health::Check;
 
 /// Nodes with this much space beyond their reserve, and the nodes of each data group.
 fn store(spaces: &[u64], groups: &[&[u64]]) -> StoreFacts {
@@ -36,6 +37,7 @@ fn store(spaces: &[u64], groups: &[&[u64]]) -> StoreFacts {
             .map(|id| (id, condition.clone()))
             .collect(),
         checks: Vec::new(),
+        is_refused: false,
         has_drives: false,
         erasure: None,
         projection: Default::default(),
@@ -180,4 +182,19 @@ fn node_that_sent_no_condition_is_not_taken_for_healthy() {
     facts.conditions.remove(&2);
     assert!(problems(&facts)[0].starts_with("could not check node 2"));
     assert_eq!(free(&facts), Some(300));
+}
+
+#[test]
+fn refusal_of_this_server_is_reported_even_without_a_quorum() {
+    let mut facts = three_nodes();
+    facts.cluster.groups[0].quorum = false;
+    facts.checks.push(Check {
+        name: "cluster".to_owned(),
+        ok: false,
+        vital: true,
+        why: Some("the cluster lost its majority".to_owned()),
+    });
+    assert_eq!(problems(&facts), ["some Raft groups have no quorum"]);
+    facts.is_refused = true;
+    assert!(problems(&facts)[1].starts_with("this server is not ready"));
 }
