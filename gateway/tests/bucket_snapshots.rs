@@ -98,6 +98,13 @@ fn snapshot_restores_a_bucket_after_an_application_key_deleted_all_it_can() {
         result.contains("<Deleted>") && result.matches("protected by snapshot good").count() >= 3,
         "{result}"
     );
+    assert!(!result.contains("<Snapshot>"), "{result}");
+    let (_, result) = send(
+        "POST",
+        "?delete&x-minikv-details=true",
+        &format!("<Delete>{versions}</Delete>"),
+    );
+    assert!(result.contains("<Snapshot>good</Snapshot>"), "{result}");
     assert_eq!(send("DELETE", "", "").0, 409);
     assert_eq!(app.ask(&server, "DELETE", "/kv/v1/demo/ab", "").0, 204);
     let writes = json!({ "do": [{ "delete": "demo/b/c" }, { "put": "demo/a", "value": "bad" }, { "put": "demo/ransom", "value": "bad" }] });

@@ -83,7 +83,7 @@ export async function s3(wanted) {
     if (progress) request.upload.onprogress = (event) => progress(event.loaded);
     request.onabort = () => reject(new DOMException("stopped", "AbortError"));
     request.onerror = () =>
-      reject(new Refused("Unreachable", `Cannot connect to ${address}, which serves S3 requests.`, 0));
+      reject(new Refused("S3Unreachable", `Cannot connect to ${address}, which serves S3 requests.`, 0));
     request.onload = () => {
       if (request.status < 400) return resolve(request);
       const xml = as === "document" ? request.responseXML : null;
@@ -320,15 +320,15 @@ export async function readStart(bucket, key, version, limit) {
 /**
  * @param {string} bucket
  * @param {{ key: string, id?: string }[]} objects up to 1000
- * @returns {Promise<{ key: string, message: string }[]>} the objects that could not be deleted
+ * @returns {Promise<{ key: string, message: string, snapshot?: string }[]>} the objects that could not be deleted, and the snapshot that protects each
  */
 export async function deleteObjects(bucket, objects) {
   const version = (/** @type {string | undefined} */ id) => (id ? `<VersionId>${escaped(id)}</VersionId>` : "");
   const names = objects.map(({ key, id }) => `<Object><Key>${escaped(key)}</Key>${version(id)}</Object>`);
   const body = `<Delete><Quiet>true</Quiet>${names.join("")}</Delete>`;
   const headers = await checksum(body);
-  const found = root(await s3({ method: "POST", bucket, query: { delete: "" }, body, headers }));
-  return children(found, "Error").map((error) => ({ key: text(error, "Key"), message: text(error, "Message") }));
+  const found = root(await s3({ method: "POST", bucket, query: { delete: "", "x-minikv-details": "true" }, body, headers }));
+  return children(found, "Error").map((error) => ({ key: text(error, "Key"), message: text(error, "Message"), snapshot: text(error, "Snapshot") }));
 }
 
 /**

@@ -83,7 +83,7 @@ export function Loading() {
 /** @param {{ error: Error, retry?: () => void }} props */
 export function Failure({ error, retry }) {
   const s3 = s3Address();
-  const unreachable = error instanceof Refused && error.code === "Unreachable" && error.message.includes(s3);
+  const unreachable = error instanceof Refused && error.code === "S3Unreachable";
   return html`<div class="failure" role="alert">
     <${Icon} name="warning" />
     <div>

@@ -93,7 +93,7 @@ async function undelete(bucket, objects, signal) {
   const markers = objects.flatMap((object) => object.markers);
   const rejected = [];
   for (let at = 0; at < markers.length; at += 1000) rejected.push(...(await deleteObjects(bucket, markers.slice(at, at + 1000))));
-  const inSnapshot = new Set(rejected.filter(({ message }) => message.includes("protected by snapshot")).map(({ key }) => key));
+  const inSnapshot = new Set(rejected.filter(({ snapshot }) => snapshot).map(({ key }) => key));
   const errors = rejected.filter(({ key }) => !inSnapshot.has(key));
   for (const { key, id } of objects.map(({ version }) => version).filter(({ key }) => inSnapshot.has(key))) {
     signal.throwIfAborted();

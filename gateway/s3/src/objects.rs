@@ -28,7 +28,7 @@ use super::labels;
 use super::lock;
 use super::minio;
 use super::reply_body::ReplyBody;
-use super::snapshot_errors::{explain_write, removed_version};
+use super::snapshot_errors::{SNAPSHOT, explain_write, removed_version};
 use super::xml::Document;
 
 pub type Reply<T> = Result<S3Response<T>, WireError>;
@@ -320,6 +320,8 @@ fn delete_outcome(
             inner.maybe("VersionId", version);
             inner.element("Code", error.code);
             inner.element("Message", error.message);
+            let snapshot = error.details.iter().find(|(name, _)| *name == SNAPSHOT);
+            inner.maybe(SNAPSHOT, snapshot.map(|(_, value)| value));
         }),
     }
     deletion

@@ -1,7 +1,7 @@
 //! Names the snapshot in the error of a request that a snapshot prevents.
 //!
-//! Always true: only the message changes. Clients get the codes that they know from object lock and
-//! from buckets that are not empty.
+//! Always true: only the message changes, unless the client requests more. Clients get the codes that
+//! they know from object lock and from buckets that are not empty.
 
 use futures::future::BoxFuture;
 use minikv_service::ops::bucket_snapshots::{explain_protection, obstacle_to_deletion};
@@ -11,6 +11,10 @@ use minikv_service::tenancy::bucket::BucketRef;
 use super::call::S3Call;
 use super::error::WireError;
 use super::import;
+
+/// The element of an error that names the snapshot. Strict clients reject unknown elements, so it is
+/// sent only if the request has the query parameter `x-minikv-details`.
+pub(super) const SNAPSHOT: &str = "Snapshot";
 
 /// The version that a write removes even while versioning is enabled: the one that it names, or the
 /// null version that an import replaces.
@@ -38,16 +42,26 @@ pub fn explain_write<'a>(
         let (OpError::Locked, Some(version)) = (&error, removed) else {
             return error.into();
         };
-        let message = match explain_protection(ctx, &call.caller, &version).await {
+        let (message, snapshot) = match explain_protection(ctx, &call.caller, &version).await {
             Ok(None) | Err(OpError::Denied) => return error.into(),
-            Ok(Some(why)) => format!("Access Denied because {why}."),
-            Err(cause) => format!(
-                "Access Denied because object lock or a snapshot protects the version. The snapshots could not be read: {cause}"
+            Ok(Some(found)) => (
+                format!("Access Denied because {}.", found.why),
+                found.snapshot,
+            ),
+            Err(cause) => (
+                format!(
+                    "Access Denied because object lock or a snapshot protects the version. The snapshots could not be read: {cause}"
+                ),
+                None,
             ),
         };
-        WireError {
+        let error = WireError {
             message,
             ..error.into()
+        };
+        match (snapshot, call.parameter("x-minikv-details")) {
+            (Some(name), Some(_)) => error.detail(SNAPSHOT, name),
+            _ => error,
         }
     })
 }

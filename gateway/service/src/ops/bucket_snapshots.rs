@@ -211,12 +211,19 @@ pub fn obstacle_to_deletion<'a>(
     })
 }
 
+/// Why a version cannot be removed.
+pub struct SnapshotProtection {
+    /// `None` if the snapshot was deleted, and will release the version soon.
+    pub snapshot: Option<String>,
+    pub why: String,
+}
+
 /// Explains why the core refused to remove a version. `None` if only object lock protects it.
 pub fn explain_protection<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
     version: &'a VersionRef,
-) -> BoxFuture<'a, Result<Option<String>, OpError>> {
+) -> BoxFuture<'a, Result<Option<SnapshotProtection>, OpError>> {
     Box::pin(async move {
         let VersionRef {
             bucket,
@@ -234,8 +241,8 @@ pub fn explain_protection<'a>(
             .snapshot_showing(bucket.id, &key.clone().into(), &which)
             .await
             .map_err(|error| OpError::kv(error, &bucket.name, key))?;
-        // The console looks for the words "protected by snapshot".
-        Ok(match (name, bucket.lock) {
+        // The console of release 0.5 looks for the words "protected by snapshot".
+        let why = match (&name, bucket.lock) {
             (Some(name), None) => Some(format!(
                 "the version is protected by snapshot {name}. To remove it, first delete the snapshots that contain it"
             )),
@@ -246,6 +253,10 @@ pub fn explain_protection<'a>(
                 "a deleted snapshot has not released the version yet. Please try again".to_owned(),
             ),
             (None, Some(_)) => None,
-        })
+        };
+        Ok(why.map(|why| SnapshotProtection {
+            snapshot: name,
+            why,
+        }))
     })
 }
