@@ -113,12 +113,20 @@ pub static ALL: &[PlantedBug] = &[
     // Lost files
     bug("lost-segment-not-noticed", "a member that lost its newest meta segment votes", Integration("lost_files::cluster::lost_meta_segment_cannot_elect_a_leader_that_lacks_writes")),
     bug("new-segment-not-in-manifest", "the manifest keeps naming the segment that the start found", Integration("lost_files::single_node::lost_meta_segment_can_be_restored")),
+    bug("unreferenced-item-stays-lost", "an item that no row needs keeps its lost segment reported", Unit("node", "copies_tests::unreferenced_item_does_not_keep_a_lost_segment_reported"))
+        .edit("core/node/src/background/segment_repair.rs", "self.forget_if_unreferenced(&pass.batch)", "()"),
     // Snapshots
     bug("applied-mark-behind", "the state's applied index is one lower than it should be", Unit("node", "changes_tests::feed_token_survives_a_crash")),
     bug("half-installed-snapshot", "a member switches to a snapshot before it has all payloads", Integration("scrub::payload_missing_from_a_snapshot_is_read_from_another_member")),
     bug("install-keeps-old-overlay", "rows that no checkpoint held yet stay above an installed snapshot", Unit("storage", "engine::conformance::behavior::on_native::installed_checkpoint_replaces_everything")),
     bug("refused-state-is-installed", "a snapshot that openraft rejected is remembered as installed", Unit("node", "copies_tests::rejected_snapshot_leaves_no_files"))
         .edit("core/cluster/src/raft/incoming.rs", "now != from", "false"),
+    bug("receive-directory-not-recreated", "the parent of the receive directories is reused after the fsync of its name failed", Unit("node", "copies_tests::cleanup_survives_a_power_cut_after_a_failed_fsync_of_the_data_directory"))
+        .edit("core/cluster/src/replica/snapshot_receiver.rs", "disk.remove(parent)", "Ok(())"),
+    bug("receive-directories-created-together", "one group's failed fsync can lose the receive directory of another", Unit("node", "copies_tests::cleanup_survives_a_failed_fsync_while_two_groups_receive_snapshots"))
+        .edit("core/cluster/src/replica/snapshot_receiver.rs", "replica.store.creating_snapshot_dir.lock()", "Box::leak(Box::new(tokio::sync::Mutex::new(()))).lock()"),
+    bug("dropped-checkpoint-requested-again", "a member is not notified that the checkpoint that it fetches is gone", Integration("scrub::repair_restarts_immediately_if_its_checkpoint_is_gone"))
+        .edit("core/node/src/peer_requests.rs", "SnapshotError::Gone(_) => «reply::What::CheckpointGone(peer::CheckpointGone {})»", "failed(\"gone\")"),
     // Boots
     bug("boot-lineage-ignored", "a higher boot number is enough, so an old copy of a disk is accepted after a few starts", Unit("node", "boot::known::tests::disk_restored_from_an_old_copy_is_rejected")),
     bug("boot-not-confirmed-before-vote", "a node votes and acknowledges entries before its boot is confirmed", Unit("node", "boot::exchange::tests::rejoining_replica_does_not_wait_for_removed_founders")),
@@ -140,6 +148,8 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/state/src/apply_context.rs", "«»if epoch < facts.epoch", "return Ok(facts)"),
     bug("version-order-by-clock", "the version with the later clock is the newest", Integration("members::reads::overwrite_wins_although_the_clocks_went_back"))
         .edit("core/state/src/version.rs", "«»if new.null && current.null_seq != 0", "if let Some(former) = &current.version && self.now_ms < former.modified_ms { return self.drop_version(place, new); }"),
+    bug("unreadable-row-stops-replica", "a replica that cannot read a row during apply stays stopped", Unit("cluster", "replica::apply::tests::unreadable_row_does_not_stop_a_replica_permanently"))
+        .edit("core/cluster/src/replica/apply.rs", "fn may_pass(&self) -> bool {«»", "if matches!(self, EntryError::Apply(_)) { return false; }"),
     // Transactions
     bug("answer-before-the-commit", "the client receives \"done\" before the commit entry is committed", Unit("cluster", "txn::model::search::one_transaction_survives_every_single_fault")),
     bug("commit-before-every-yes", "the coordinator commits once its own group has prepared", Unit("cluster", "txn::model::search::one_transaction_survives_every_single_fault")),
@@ -189,6 +199,8 @@ pub static ALL: &[PlantedBug] = &[
     bug("released-by-the-wall-clock", "a leader trusts the wall clock of the node that freed a chunk", Integration("chunks::clock_jump_does_not_release_chunks_being_read")),
     bug("short-list-not-kept", "a claim does not list missing copies", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies"))
         .edit("core/state/src/claim.rs", "all.filter(|node| !have.contains(node)).collect()", "Vec::new()"),
+    bug("silent-node-forgotten-between-groups", "a reader waits for a silent node once in each group", Unit("node", "copies_tests::silent_node_costs_a_reader_one_timeout_for_all_groups"))
+        .edit("core/cluster/src/chunk/fetch.rs", "&group.pressure.unresponsive", "&group.unresponsive"),
     // Membership changes
     bug("acknowledged-as-earlier-member", "copies count that a node acknowledged before it left the group and came back", Unit("state", "tests::members::acknowledgments_from_before_a_node_left_do_not_count"))
         .edit("core/state/src/claim.rs", "self.all.get(node) == Some(*life)", "self.all.contains_key(node)"),
@@ -205,6 +217,8 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/state/src/claim.rs", "&[Member, Admitted]", "&[Member, Admitted, Learner]"),
     bug("openraft-before-the-state", "openraft changes the voters before the state has", Unit("cluster", "leader::membership::tests::change_that_is_no_longer_wanted_is_undone")),
     bug("rehosted-votes-at-once", "a member that came back empty votes at once", Integration("members::rejoining::member_that_rejoins_empty_does_not_elect_a_stale_candidate")),
+    bug("silent-peer-queried-again", "a node that does not know the groups waits four times for each dead peer", Integration("members::gateways::node_without_groups_waits_for_each_silent_peer_only_once"))
+        .edit("core/node/src/cluster/follow_directory.rs", "let turn = if «knows_groups» {", "true"),
     // Drives and packs
     bug("backup-hold-ignored", "packed runs are released while a backup still needs them", Unit("node", "backup_drives_tests::backup_completes_although_its_pack_is_deleted")),
     bug("cloned-drive-used", "a node uses a drive that group 0 assigns to another node", Integration("drives::cluster::clone_on_another_node_is_not_used")),
@@ -261,6 +275,10 @@ pub static ALL: &[PlantedBug] = &[
     bug("no-space-reserved", "new data uses the space that rebuilds and repacks need", Unit("drives", "plan::tests::space::loose_data_counts_as_free_space_only_for_its_own_packing")),
     bug("packs-need-the-second-node", "packs are spread over a node that has no replica of their group", Integration("drives::growth::second_node_joins_and_leaves_without_lowering_the_tolerance")),
     bug("offline-drive-is-lost", "fragments are rebuilt as soon as their drive is offline", Unit("drives", "plan::tests::health::offline_drive_lowers_the_margin_but_is_not_rebuilt")),
+    bug("wiped-drive-gets-directories", "directories are created on a drive that was wiped while it was attached", Unit("storage", "drive::tests::labels::drive_wiped_while_it_is_attached_can_be_replaced"))
+        .edit("core/storage/src/drive/write.rs", "drive.probe().map_err(io::Error::other)?", "()"),
+    bug("wiped-drive-gets-a-label", "the second copy of a label is written to a drive that was wiped after the first", Unit("storage", "drive::tests::labels::drive_wiped_between_the_copies_of_its_label_stays_empty"))
+        .edit("core/storage/src/drive/label.rs", "Err(io::Error::other(\"the path no longer holds this drive\"))", "Ok(())"),
     // Direct writes, by the rules of docs/internals/decisions/direct-writes.md
     bug("w1-pack-for-each-run", "an idle pack is never used again", Integration("drives::direct::packs_are_reused_after_a_restart_until_they_are_full"))
         .edit("core/drives/src/plan/appends.rs", "usable.max_by_key(|pack| pack.committed_blocks())", "None"),

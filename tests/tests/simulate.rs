@@ -4,12 +4,8 @@ use std::process::Command;
 
 /// The tests below pin their seeds, which were chosen with the fixed mix.
 fn simulate(arguments: &[&str]) -> String {
-    simulate_with("fixed", arguments)
-}
-
-fn simulate_with(mix: &str, arguments: &[&str]) -> String {
     let ran = Command::new(env!("CARGO_BIN_EXE_simulate"))
-        .args(["--mix", mix])
+        .args(["--mix", "fixed"])
         .args(arguments)
         .output();
     let ran = match ran {
@@ -208,40 +204,6 @@ fn watchers_see_every_change_under_faults() {
         "--jobs",
         "2",
     ]);
-    assert!(said.contains(" 0 failed"), "{said}");
-}
-
-/// In this seed a node that hosts no group restarts, and the first peers that it knows of are dead.
-#[test]
-#[ignore = "slow"]
-fn restarted_node_without_groups_serves_although_its_first_peers_are_dead() {
-    let said = simulate_with(
-        "swarm",
-        &["--from", "200499", "--seeds", "1", "--nodes", "3"],
-    );
-    assert!(said.contains(" 0 failed"), "{said}");
-}
-
-/// In this seed, the location index has a payload in a lost segment that no row refers to and no
-/// other member has.
-#[test]
-#[ignore = "slow"]
-fn unreferenced_item_does_not_keep_a_lost_segment_reported() {
-    let said = simulate_with(
-        "swarm",
-        &["--from", "200581", "--seeds", "1", "--nodes", "3"],
-    );
-    assert!(said.contains(" 0 failed"), "{said}");
-}
-
-/// In this seed a follower reads a corrupt block while it applies an entry, and a merge then removes the corrupt file.
-#[test]
-#[ignore = "slow"]
-fn replica_stopped_by_a_corrupt_row_restarts_after_the_file_is_gone() {
-    let said = simulate_with(
-        "swarm",
-        &["--from", "201253", "--seeds", "1", "--nodes", "3"],
-    );
     assert!(said.contains(" 0 failed"), "{said}");
 }
 

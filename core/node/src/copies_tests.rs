@@ -4,12 +4,14 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_base::env::clock;
+use minikv_base::env::disk::Open;
 use minikv_base::env::{Env, task};
 use minikv_base::ids::{GroupId, NodeId, PayloadId, VShard};
 use minikv_cluster::chunk::fetch;
@@ -17,6 +19,7 @@ use minikv_cluster::group::{Group, MemberStatus, checkpoint};
 use minikv_cluster::repair::completeness;
 use minikv_cluster::replica::snapshot_receiver;
 use minikv_cluster::store::search::Completeness;
+use minikv_cluster::store::stage_watch::StageWatches;
 use minikv_proto::peer;
 use minikv_sim::{Delivery, Fault, OpKind, Poller, PowerCut, Scope, SimDisk, SimNet, run};
 use minikv_state::read;
@@ -322,6 +325,35 @@ fn start_searches_the_rows_unless_a_clean_shutdown_found_the_copy_complete() {
             assert_eq!(has_searched(&third), lacks, "clean: {is_clean}");
             assert_eq!(items(&third), items(&first), "clean: {is_clean}");
         }
+    });
+}
+
+/// After a crash, the location index may list payloads that no row refers to and no other member has.
+#[test]
+fn unreferenced_item_does_not_keep_a_lost_segment_reported() {
+    run(23, async {
+        let nodes = Nodes::start(23, 3, |_| {}, |it| it.data_groups = 1).await;
+        let (node, watches) = (nodes.node(2), Arc::new(StageWatches::default()));
+        // Enough to fill and seal the first segment.
+        for term in LOST_TERM..LOST_TERM + 20 {
+            let id = PayloadId {
+                group: GROUP,
+                index: 1,
+                term,
+            };
+            let (bytes, watch) = (vec![7; 30_000].into(), watches.watch_payload(id));
+            node.store.write_payload(id, bytes, &watch).await.unwrap();
+        }
+        clock::sleep(Duration::from_secs(1)).await;
+        let path = Path::new("/data/log/blob-0000000001.seg");
+        let segment = node.env.disk.open(path, Open::ReadWrite).unwrap();
+        // This is within the first payload.
+        segment.set_len(20_000).unwrap();
+        segment.sync_data().await.unwrap();
+        let is_reported = || !node.store.damage.segments().is_empty();
+        node.status().await;
+        assert!(is_reported());
+        POLL.until("the loss is resolved", || !is_reported()).await;
     });
 }
 

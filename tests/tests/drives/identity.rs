@@ -4,7 +4,7 @@ use minikv_core::drives::DriveCondition;
 use minikv_core::env::sim::SimDisk;
 use minikv_sim::{SimMounts, run};
 use minikv_tests::cluster::drives::{empty_drive, path};
-use minikv_tests::invariants::packs::fragment_files;
+use minikv_tests::invariants::packs::{PackDemands, fragment_files};
 
 use super::machine::{Machine, empty_disks, options};
 
@@ -213,5 +213,17 @@ fn drives_mounted_after_an_old_data_directory_has_caught_up_keep_their_files() {
             assert!(before.iter().all(|file| after.contains(file)), "drive {n}");
         }
         assert!(machine.status().await.orphan_bytes > 0);
+    });
+}
+
+#[test]
+fn pack_checker_identifies_a_drive_by_the_second_copy_of_its_label() {
+    run(10, async {
+        let machine = Machine::packed(options(3), 0..1).await;
+        for drive in 0..3 {
+            let label = path(drive).join("label");
+            machine.disks.env().disk.remove(&label).unwrap();
+        }
+        assert_eq!(machine.violations(PackDemands::Readable), [""; 0]);
     });
 }

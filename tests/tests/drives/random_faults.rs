@@ -254,15 +254,3 @@ fn packs_survive_random_faults_commands_and_crashes() {
         run_lifetime(seed, !seed.is_multiple_of(4));
     }
 }
-
-#[test]
-#[ignore = "slow"]
-fn drive_wiped_while_it_is_attached_can_be_replaced() {
-    run_lifetime(1476, false);
-}
-
-#[test]
-#[ignore = "slow"]
-fn drive_wiped_between_the_copies_of_its_label_is_rebuilt() {
-    run_lifetime(1378, false);
-}

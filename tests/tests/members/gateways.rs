@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_core::env::disk::MemoryDisk;
-use minikv_core::env::sim::{Latency, Scope, Sim, SimNet};
+use minikv_core::env::sim::{Delivery, Latency, Scope, Sim, SimNet};
 use minikv_core::env::{Env, clock};
 use minikv_core::ids::NodeId;
 use minikv_core::kv::{
     AccountId, Conditions, KvError, Limit, ListRequest, NewContent, NewPart, Refusal,
 };
 use minikv_core::node::{Cluster, ClusterVersion, GatewayTokens, Joining, Node, NodeOptions};
+use minikv_proto::peer::{self, ask, message::Content};
 use minikv_tests::cluster::drives::small_packs;
 use minikv_tests::cluster::nodes::{CLUSTER, DATA_GROUPS, usual_latency};
 use minikv_tests::cluster::objects::{content, put_bytes};
@@ -308,5 +309,35 @@ fn abort_through_a_gateway_or_any_node_frees_the_quota_at_once() {
             });
             uploads.await.unwrap();
         }
+    });
+}
+
+/// Like a restarted node that hosts no group, a gateway cannot serve until a peer names the groups.
+#[test]
+fn node_without_groups_waits_for_each_silent_peer_only_once() {
+    Sim::new(30).run(async {
+        let world = World::start(30, 3).await;
+        (1..=3).for_each(|node| allow(&world, node, &[1]));
+        let (sender, lost) = std::sync::mpsc::channel();
+        // The first two peers that the gateway queries.
+        let mut silent = std::collections::BTreeSet::new();
+        world.net.tap(move |sent| {
+            let message: peer::Message = prost::Message::decode(sent.message.clone()).unwrap();
+            if let Some(Content::Ask(request)) = message.content
+                && matches!(request.what, Some(ask::What::Directory(_)))
+                && NodeId(sent.from).is_gateway()
+                && (silent.len() < 2 || silent.contains(&sent.to))
+            {
+                silent.insert(sent.to);
+                sender.send(sent.to).unwrap();
+                return Delivery::Held;
+            }
+            Delivery::Normal
+        });
+        let gateway = Gateway::start(&world, 1).await;
+        until("the gateway serves", || gateway.node.ready().is_ok()).await;
+        world.net.tap(|_| Delivery::Normal);
+        let lost: Vec<u64> = lost.try_iter().collect();
+        assert!(lost.len() >= 2 && lost[0] != lost[1], "{lost:?}");
     });
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use minikv_base::env::clock;
 use minikv_base::ids::DriveId;
-use minikv_sim::{MountHealth, PowerCut};
+use minikv_sim::{Fault, MountHealth, OpKind, PowerCut};
 
 use super::*;
 use crate::drive::DriveContents;
@@ -218,5 +218,37 @@ fn read_only_drive_is_still_read() {
         machine.set_health(MOUNT, MountHealth::Healthy).unwrap();
         drive.attach(label()).await.unwrap();
         store(&drive, name(1), &file).await.unwrap();
+    });
+}
+
+#[test]
+fn drive_wiped_between_the_copies_of_its_label_stays_empty() {
+    check_wipe_during_attach(1);
+}
+
+#[test]
+fn drive_wiped_while_it_is_attached_can_be_replaced() {
+    check_wipe_during_attach(2);
+}
+
+/// Wipes a drive once `attach` has replaced this many copies of its label.
+fn check_wipe_during_attach(copies: u32) {
+    minikv_sim::run(1, async move {
+        let (machine, disk, first) = new_drive().await;
+        first.close();
+        // Each copy ends with an fsync of the directory.
+        let fsync = Duration::from_millis(400);
+        for _ in 0..copies {
+            disk.fail_next(OpKind::SyncDir, Fault::Delay(fsync));
+        }
+        let wipe = async {
+            clock::sleep(fsync * copies - fsync / 2).await;
+            machine.wipe(MOUNT).unwrap();
+        };
+        let drive = drive_on(&machine);
+        let (attached, ()) = futures::join!(drive.attach(label()), wipe);
+        assert_eq!(drive.inspect().await, Ok(DriveContents::Empty));
+        assert_unavailable(attached, "is empty");
+        drive.format(label()).await.unwrap();
     });
 }
