@@ -87,8 +87,6 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/cluster/src/raft/log.rs", "map(to_log).collect();«»", "{ let queued = self.log().append(self.group, entries, Box::new(drop)); callback.io_completed(Ok(())); return queued.map_err(failed) }"),
     bug("apply-before-local-fsync", "an entry is applied before its record is durable on this node", Integration("members::consensus::follower_applies_an_entry_only_after_its_own_fsync"))
         .edit("core/cluster/src/raft/log.rs", "«durable.await?»;", "()"),
-    bug("leader-restored-at-start", "a leader that restarts continues without an election", Integration("members::consensus::restarted_leader_does_not_continue_its_term"))
-        .edit("core/cluster/src/raft/handle.rs", "enable_leader_restore: Some(«false»)", "true"),
     bug("pre-vote-granted-on-failure", "a pre-vote without a response counts as granted", Integration("members::consensus::isolated_follower_keeps_its_term"))
         .edit("core/cluster/src/raft/network.rs", "«»let request = vote_request_out(request, true);", "{ let granted = VoteResponse::new(request.vote, None, true); return Ok(self.ask(vote_request_out(request, true), option.hard_ttl(), voted_in).await.unwrap_or(granted)) }"),
     bug("read-before-applied", "a member serves a read before it has applied the read index", Integration("members::reads::read_on_a_lagging_follower_sees_the_acknowledged_write")),
@@ -110,6 +108,12 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/cluster/src/raft/wire.rs", "id_in(vote.last)", "vote.vote.map(|asks| log_id(asks.term, u64::MAX / 2))"),
     bug("vote-not-fsynced", "a vote is sent before its fsync", Integration("members::consensus::vote_is_granted_only_after_its_fsync"))
         .edit("core/cluster/src/raft/log.rs", "«»saved.await", "return Ok(())"),
+    bug("term-not-adopted-during-lease", "a term counts as adopted although the lease of a leader prevented the vote", Unit("node", "raft_tests::follower_adopts_a_term_despite_the_lease_of_its_leader"))
+        .edit("core/cluster/src/raft/restart.rs", "own.leader_id.term >= term", "true"),
+    bug("candidate-has-stepped-down", "a transfer counts as done when it has expired and the leader campaigns again", Unit("node", "raft_tests::transfer_fails_if_it_expires_and_the_leader_is_elected_again"))
+        .edit("core/cluster/src/raft/transfer.rs", "matches!(state, ServerState::Leader | ServerState::Candidate)", "matches!(state, ServerState::Leader)"),
+    bug("lost-transfer-not-repeated", "a leader requests a transfer only once", Unit("node", "raft_tests::leader_that_must_not_campaign_repeats_a_lost_transfer"))
+        .edit("core/cluster/src/raft/transfer.rs", "asked.elapsed() > self.attempt_timeout()", "false"),
     // Lost files
     bug("lost-segment-not-noticed", "a member that lost its newest meta segment votes", Integration("lost_files::cluster::lost_meta_segment_cannot_elect_a_leader_that_lacks_writes")),
     bug("new-segment-not-in-manifest", "the manifest keeps naming the segment that the start found", Integration("lost_files::single_node::lost_meta_segment_can_be_restored")),
@@ -127,6 +131,8 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/cluster/src/replica/snapshot_receiver.rs", "replica.store.creating_snapshot_dir.lock()", "Box::leak(Box::new(tokio::sync::Mutex::new(()))).lock()"),
     bug("dropped-checkpoint-requested-again", "a member is not notified that the checkpoint that it fetches is gone", Integration("scrub::repair_restarts_immediately_if_its_checkpoint_is_gone"))
         .edit("core/node/src/peer_requests.rs", "SnapshotError::Gone(_) => «reply::What::CheckpointGone(peer::CheckpointGone {})»", "failed(\"gone\")"),
+    bug("cancelled-snapshot-not-held", "a leader that steps down drops the snapshot that a member is fetching", Unit("node", "snapshot_resume_tests::transfer_continues_under_the_new_leader"))
+        .edit("core/cluster/src/raft/network.rs", "held.hold().await", "drop(held)"),
     // Boots
     bug("boot-lineage-ignored", "a higher boot number is enough, so an old copy of a disk is accepted after a few starts", Unit("node", "boot::known::tests::disk_restored_from_an_old_copy_is_rejected")),
     bug("boot-not-confirmed-before-vote", "a node votes and acknowledges entries before its boot is confirmed", Unit("node", "boot::exchange::tests::rejoining_replica_does_not_wait_for_removed_founders")),

@@ -4,47 +4,10 @@
 use std::time::Duration;
 
 use minikv_core::env::clock;
-use minikv_core::env::sim::{Fault, Latency, OpKind, Sim};
+use minikv_core::env::sim::{Fault, OpKind, Sim};
 use minikv_core::kv::KvError;
-use minikv_tests::cluster::nodes::usual_latency;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
-
-/// Seed 8003766: a leader with a full disk requests a transfer while its messages are lost. Disks
-/// were slow, so the election timeout is several seconds.
-#[test]
-fn full_leader_retries_the_transfer_until_another_node_leads() {
-    Sim::new(7).run(async {
-        let world = ThreeNodes::start(7).await;
-        let leads = |node| world.node(node).replicas().iter().any(|copy| copy.leads);
-        assert!(leads(1) && !leads(2));
-        world.nodes.crash(3, None);
-        let half_a_second = Duration::from_millis(500);
-        world.nodes.disk(1).set_latency(Latency {
-            sync: (half_a_second, half_a_second),
-            ..usual_latency()
-        });
-        // Until the fast disk of node 3 is forgotten.
-        for number in 0..30 {
-            world.put(1, &format!("key {number}"), SMALL).await;
-        }
-        world.nodes.disk(1).set_latency(usual_latency());
-        world.net.cut(1, 2);
-        let fills = async {
-            clock::sleep(half_a_second).await;
-            world.nodes.fill(1, 64 << 10, Duration::from_secs(3));
-            clock::sleep(Duration::from_secs(5)).await;
-        };
-        let unheard = clock::timeout(half_a_second, world.try_put(1, "unheard", SMALL));
-        let (unheard, ()) = futures::join!(unheard, fills);
-        assert!(unheard.is_err());
-        world.net.clear_cuts();
-        // The entry that now reaches node 2 resets its election timeout.
-        let soon = Duration::from_secs(4);
-        world.until("node 2 leads", soon, || !leads(1)).await;
-        assert_eq!(world.get(2, "key 7").await, content(SMALL));
-    });
-}
 
 /// Clients continue through all nodes, even if the full member is the leader.
 #[test]

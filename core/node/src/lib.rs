@@ -70,6 +70,8 @@ mod put_round_tests;
 #[cfg(test)]
 mod quota_tests;
 #[cfg(test)]
+mod raft_tests;
+#[cfg(test)]
 mod read_tests;
 mod recover;
 #[cfg(test)]
