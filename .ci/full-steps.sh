@@ -90,14 +90,19 @@ step build-fe3897d full 30 release
 step_build_fe3897d() { build_commit fe3897d; }
 step build-c91887e full 30 release
 step_build_c91887e() { build_commit c91887e; }
+step build-7d2d317 full 30 release
+step_build_7d2d317() { build_commit 7d2d317; }
 
 step upgrade-with-drives full 30 build-fe3897d
 step_upgrade_with_drives() {
   with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv" --only direct_writes --packing "$CARGO_TARGET_DIR/fe3897d/release/minikv"
 }
 
-step rolling-upgrade full 30 build-c91887e
-step_rolling_upgrade() { with_clients python -m accidents.upgrade "$CARGO_TARGET_DIR/c91887e/release/minikv" "$minikv"; }
+rolling_upgrade() { with_clients python -m accidents.upgrade "$CARGO_TARGET_DIR/$1/release/minikv" "$minikv" "${@:2}"; }
+step rolling-upgrade-c91887e full 30 build-c91887e
+step_rolling_upgrade_c91887e() { rolling_upgrade c91887e --predates-standbys; }
+step rolling-upgrade-7d2d317 full 30 build-7d2d317
+step_rolling_upgrade_7d2d317() { rolling_upgrade 7d2d317; }
 
 step snapshots-in-backups full 5 build-c91887e
 step_snapshots_in_backups() { with_clients python compat-tests/storage/snapshots_in_backups.py "$minikv" "$CARGO_TARGET_DIR/c91887e/release/minikv"; }

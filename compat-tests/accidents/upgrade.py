@@ -1,8 +1,10 @@
 """Upgrades three nodes one at a time under load, and fails if a retried request fails or a write is lost.
 
 The first node is also rolled back once. After each restart the clients pause, so that nodes of
-different releases must become idle together, and wake each other. Finally, the earlier release must
-leave a standby of the upgraded cluster intact.
+different releases must become idle together, and wake each other.
+
+A standby of the earlier release follows the cluster through every stage, and is then upgraded and
+promoted. A release that predates standbys must instead leave a standby's directory intact.
 """
 
 import argparse
@@ -137,25 +139,51 @@ def spread_leaders(node: Node) -> bool:
     return len({group.get("leader") for group in node.report("cluster")["groups"]} - {None}) == 3
 
 
-def upgrade(lab: Lab, binary: str) -> None:
-    first, second, third = nodes = lab.cluster(3)
-    clients = Clients(nodes)
+def upgrade_nodes(lab: Lab, clients: Clients, binary: str, after_restart: Callable[[], object] = lambda: None) -> None:
+    first, second, third = clients.nodes
     for node, build in (first, binary), (first, lab.binary), (first, binary), (second, binary), (third, binary):
         with clients.running():
             node.stop()
             node.binary = build
             node.start()
         until("every replica is complete", partial(is_whole, node), interval=1)
+        after_restart()
         until("every node leads a group", partial(spread_leaders, first), interval=1)
         time.sleep(IDLE_SECONDS)
         print(f"{node} runs {build}", flush=True)
+
+
+def finalize(clients: Clients) -> None:
+    """`cluster upgrade` must also succeed if both releases have the same cluster version."""
+    first = clients.nodes[0]
     with clients.running():
         first.insist("cluster", "upgrade")
-    for through in range(len(nodes)):
+    for through in range(len(clients.nodes)):
         clients.check_all(through)
     until("every replica is complete", partial(is_whole, first), interval=1)
     first.command("verify", "--deep")
     print(f"ok: {len(clients.keys)} keys and {len(clients.sizes)} objects; requests by their attempts: {dict(Counter(clients.attempts))}")
+
+
+def upgrade_with_a_standby(lab: Lab, clients: Clients, binary: str) -> None:
+    standby = Standby(lab, clients.nodes[0])
+
+    def update() -> None:
+        started_ms = int(time.time() * 1000)
+        standby.update()
+        assert standby.status()["copy_time_ms"] >= started_ms, "the standby has stopped following"
+
+    update()
+    upgrade_nodes(lab, clients, binary, after_restart=update)
+    # The manual's order: standbys after the nodes, and before `cluster upgrade`.
+    standby.node.binary = binary
+    finalize(clients)
+    update()
+    for node in clients.nodes:
+        node.kill()
+    clients.nodes = [standby.take_over()]
+    clients.check_all(0)
+    print("ok: the promoted standby has every write")
 
 
 def earlier_release_rejects_a_standby(lab: Lab, binary: str) -> None:
@@ -180,11 +208,17 @@ def main() -> None:
     parser = argparse.ArgumentParser("python3 -m accidents.upgrade", description=__doc__)
     parser.add_argument("earlier", type=os.path.abspath, help="the binary of an earlier release")
     parser.add_argument("binary", type=os.path.abspath)
+    parser.add_argument("--predates-standbys", action="store_true", help="the earlier release is older than 0.5")
     options = parser.parse_args()
     isolate()
     with Lab(options.earlier) as lab:
-        upgrade(lab, options.binary)
-        earlier_release_rejects_a_standby(lab, options.binary)
+        clients = Clients(lab.cluster(3))
+        if options.predates_standbys:
+            upgrade_nodes(lab, clients, options.binary)
+            finalize(clients)
+            earlier_release_rejects_a_standby(lab, options.binary)
+        else:
+            upgrade_with_a_standby(lab, clients, options.binary)
 
 
 if __name__ == "__main__":
