@@ -16,6 +16,7 @@ release_packages=(--release --locked -p minikv -p minikv-tests -p s3load)
 
 apt_install() {
   dpkg -s "$@" >/dev/null 2>&1 && return
+  [ "$EUID" = 0 ] || { echo "error: only root can install packages; use .ci/with-sudo, or install these: $*" >&2; return 1; }
   apt-get update -q
   DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends "$@"
 }
@@ -39,7 +40,7 @@ step_simulator() {
 step lint background 10 tools
 step_lint() {
   cargo fmt --all --check
-  shellcheck --external-sources --check-sourced --severity warning .ci/run
+  shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,with-sudo}
   shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh bench/*.sh \
     compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api

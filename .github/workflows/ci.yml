@@ -3,28 +3,27 @@ name: ci
 on:
   push:
   pull_request:
+permissions:
+  contents: read
 jobs:
   ci:
-    runs-on: ubuntu-latest
-    timeout-minutes: 120
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # bench/regress.sh may build an earlier commit
-      - uses: actions/setup-go@v5
-        with:
-          go-version: stable
-      - uses: actions/setup-python@v5
-        with:
-          python-version: "3.11"
+          persist-credentials: false
+      - uses: ./.github/actions/setup
       - uses: actions/cache@v4
         with:
           path: |
             ~/.cargo/registry
             ~/.cache/minikv-ci
             ~/.cache/minikv-compat
-          key: minikv-${{ hashFiles('Cargo.lock', 'compat-tests/install.sh') }}
-      - run: bash .ci/run
+          # A virtual environment works only with the Python that created it.
+          key: minikv-${{ env.pythonLocation }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/steps.sh', 'compat-tests/install.sh') }}
+      - run: .ci/with-sudo
   platforms:
     strategy:
       fail-fast: false
@@ -34,6 +33,6 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: .ci/install-rust
       - run: cargo test --locked --lib -p minikv-base -p minikv-storage -p minikv-state -p minikv-node -p minikv-model -- --include-ignored --skip log::tests::figures --skip write_golden_files
       - run: cargo build --locked && tests/smoke.sh target/debug/minikv

@@ -26,7 +26,7 @@ jobs:
         with:
           python-version: "3.11"
       - uses: azure/setup-helm@v4
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: .ci/install-rust
       - run: pip install -r compat-tests/release_files/requirements.txt
       - run: packaging/release.sh --tag "$GITHUB_REF_NAME" --repository "${REGISTRY:?set the repository variable IMAGE_REGISTRY}/${GITHUB_REPOSITORY,,}" "$RUNNER_TEMP/release"
       - run: compat-tests/release_files/contents.sh "$RUNNER_TEMP/release"

@@ -4,8 +4,14 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/minikv-ci/alerts
 [ -x "$tools/bin/helm" ] || micromamba create -y -q -p "$tools" -c conda-forge kubernetes-helm >/dev/null
-# Installing the package would start a server.
-[ -x "$tools/usr/bin/promtool" ] || (cd "$tools" && apt-get update -qq && apt-get download -qq prometheus && dpkg -x prometheus_*.deb .)
+# Installing the package would start a server. Distributions newer than Debian 12 package promtool separately.
+[ -x "$tools/usr/bin/promtool" ] || (
+  cd "$tools"
+  apt-get update -qq
+  package=$(apt-cache pkgnames promtool | grep -x promtool || echo prometheus)
+  apt-get download -qq "$package"
+  dpkg -x "$package"_*.deb .
+)
 PATH=$tools/bin:$tools/usr/bin:$PATH
 work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
