@@ -63,6 +63,10 @@ impl Tls {
 
 /// Prefers AES-128, which is faster than AES-256, and as strong as the key exchange and the certificates.
 fn provider() -> CryptoProvider {
+    #[allow(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange; see docs/internals/decisions/tls.md"
+    )]
     let mut provider = ring::default_provider();
     let suites = &mut provider.cipher_suites;
     suites.sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);

@@ -51,7 +51,7 @@ impl RemoteStore {
 impl OutboundClient {
     #[deprecated(note = "use `Client::with` and `Connector::trusting`")]
     pub fn trusting(url: TargetUrl, roots: RootCertStore) -> Result<OutboundClient, rustls::Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crate::outbound::trust::crypto_provider();
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

@@ -146,6 +146,10 @@ pub async fn tls(
     roots
         .add(CertificateDer::from_pem_file(ca).unwrap())
         .unwrap();
+    #[allow(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange; see docs/internals/decisions/tls.md"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -231,6 +231,7 @@ impl Lifetime {
 
 fn run_lifetime(seed: u64, is_direct: bool) {
     run(seed, async move {
+        minikv_sim::set_machine(minikv_sim::Machine::from_seed(seed));
         let mut lifetime = Lifetime::start(seed, is_direct).await;
         // The scheme must be set before anything is packed.
         lifetime.machine.flush().await;

@@ -92,6 +92,18 @@ impl openraft_rt::Instant for Instant {
     fn now() -> Instant {
         now()
     }
+
+    fn checked_add(&self, by: Duration) -> Option<Instant> {
+        self.0
+            .checked_add(by.as_nanos().try_into().ok()?)
+            .map(Instant)
+    }
+
+    fn checked_sub(&self, by: Duration) -> Option<Instant> {
+        self.0
+            .checked_sub(by.as_nanos().try_into().ok()?)
+            .map(Instant)
+    }
 }
 
 /// Reads the monotonic clock.

@@ -73,6 +73,15 @@ impl From<Failed<ClientWriteError<Types>>> for RaftError {
     }
 }
 
+impl From<Failed<ConfigError>> for RaftError {
+    fn from(error: Failed<ConfigError>) -> RaftError {
+        match error {
+            Failed::APIError(error) => RaftError::Settings(Arc::new(error)),
+            Failed::Fatal(error) => error.into(),
+        }
+    }
+}
+
 impl From<Failed<InitializeError<Types>>> for RaftError {
     fn from(error: Failed<InitializeError<Types>>) -> RaftError {
         match error {

@@ -415,7 +415,7 @@ impl RaftHandle {
             let committed = state.membership_state.committed();
             RaftMembers {
                 voters: newest.get_joint_config().clone(),
-                learners: newest.membership().learner_ids().collect(),
+                learners: newest.membership().non_write_voter_ids().collect(),
                 is_committed: newest.log_id() == committed.log_id(),
             }
         });
@@ -429,7 +429,7 @@ impl RaftHandle {
         let newest = &metrics.membership_config;
         RaftMembers {
             voters: newest.get_joint_config().clone(),
-            learners: newest.membership().learner_ids().collect(),
+            learners: newest.membership().non_write_voter_ids().collect(),
             is_committed: newest.log_id() == metrics.committed_membership_config.log_id(),
         }
     }

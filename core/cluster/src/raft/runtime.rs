@@ -151,6 +151,14 @@ impl openraft::Instant for Instant {
         let slowed = CURRENT.with_borrow(|slowdown| Some(slowdown.as_ref()?.now()));
         Instant(slowed.unwrap_or_else(clock::now))
     }
+
+    fn checked_add(&self, by: Duration) -> Option<Instant> {
+        self.0.checked_add(by).map(Instant)
+    }
+
+    fn checked_sub(&self, by: Duration) -> Option<Instant> {
+        self.0.checked_sub(by).map(Instant)
+    }
 }
 
 impl Add<Duration> for Instant {

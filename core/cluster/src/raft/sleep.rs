@@ -107,7 +107,7 @@ impl RaftHandle {
             && metrics.vote == vote
             && metrics.last_applied == Some(last)
             && membership.get_joint_config().len() == 1
-            && membership.learner_ids().next().is_none();
+            && membership.non_write_voter_ids().next().is_none();
         if !is_settled {
             return None;
         }

@@ -20,7 +20,9 @@ use parking_lot::Mutex;
 
 use super::log::RaftLog;
 use super::read_ahead::is_unloaded;
-use super::types::{Committed, RaftLogId, RaftResponse, RaftStoredMembership, Types, from_log_id};
+use super::types::{
+    Committed, RaftLogId, RaftMembership, RaftResponse, RaftStoredMembership, Types, from_log_id,
+};
 use crate::replica::snapshot_receiver::{self, ReceivedSnapshot};
 use crate::replica::snapshot_sender::OutgoingSnapshot;
 use crate::replica::{AppliedMark, CommittedEntry, EntryError, Replica, Round};
@@ -29,8 +31,8 @@ use crate::replica::{AppliedMark, CommittedEntry, EntryError, Replica, Round};
 const MAX_ROUND_ENTRIES: usize = 64;
 const MAX_ROUND_BYTES: usize = 1 << 20;
 
-pub(crate) type RaftSnapshot = Snapshot<Committed, u64, openraft::impls::BasicNode, SnapshotData>;
-type Meta = SnapshotMeta<Committed, u64, openraft::impls::BasicNode>;
+pub(crate) type RaftSnapshot = Snapshot<Committed, RaftMembership, SnapshotData>;
+type Meta = SnapshotMeta<Committed, RaftMembership>;
 type Responder = openraft::storage::ApplyResponder<Types>;
 
 /// The snapshot data type for openraft.

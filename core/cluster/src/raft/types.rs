@@ -44,7 +44,7 @@ pub type RaftVote = Vote<Leader>;
 pub(crate) type RaftLogId = LogId<Committed>;
 pub(crate) type RaftEntry = <Types as openraft::RaftTypeConfig>::Entry;
 pub(crate) type RaftMembership = Membership<u64, BasicNode>;
-pub(crate) type RaftStoredMembership = StoredMembership<Committed, u64, BasicNode>;
+pub(crate) type RaftStoredMembership = StoredMembership<Committed, RaftMembership>;
 
 /// The result of a command. Blank and membership entries have none.
 #[derive(Clone, PartialEq, Debug, Default)]

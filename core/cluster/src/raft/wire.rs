@@ -189,7 +189,7 @@ pub(super) fn vote_request_in(
     vote: peer::Vote,
     own: Option<RaftVote>,
 ) -> io::Result<VoteRequest<Types>> {
-    let mut request = VoteRequest::new(vote_in(vote.vote)?, id_in(vote.last));
+    let mut request = VoteRequest::<Types>::new(vote_in(vote.vote)?, id_in(vote.last));
     let previous_term = request.vote.leader_id.term.checked_sub(1);
     request.leadership_transfer_from = own
         .filter(|own| vote.transfer && own.committed && Some(own.leader_id.term) == previous_term);

@@ -39,6 +39,10 @@ const PLAIN_HTTP: &str = "This port requires HTTPS, but the request was sent ove
 /// The crypto provider of this process: ring. It is passed explicitly wherever it is needed, so
 /// that no code depends on a global default.
 pub fn provider() -> Arc<CryptoProvider> {
+    #[allow(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange; see docs/internals/decisions/tls.md"
+    )]
     Arc::new(ring::default_provider())
 }
 

@@ -17,6 +17,14 @@ use rustls::{
 };
 use tokio_rustls::TlsConnector;
 
+#[allow(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange; see docs/internals/decisions/tls.md"
+)]
+pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Trusted {
     /// Whether to trust the system's CAs.
@@ -53,7 +61,7 @@ impl Trusted {
     }
 
     pub fn connector(self) -> Result<TlsConnector, Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crypto_provider();
         let mut roots = RootCertStore::empty();
         if self.system {
             // Some machines have a few certificates that cannot be read.
@@ -106,7 +114,7 @@ impl Verifier {
         Verifier {
             trusted: None,
             by_ca: None,
-            provider: Arc::new(rustls::crypto::ring::default_provider()),
+            provider: crypto_provider(),
         }
     }
 
@@ -244,7 +252,7 @@ mod tests {
     }
 
     fn accepts(listed: &CertificateDer<'static>, shown: &CertificateDer<'_>, host: &str) -> bool {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crypto_provider();
         let mut roots = RootCertStore::empty();
         roots.add(listed.clone()).unwrap();
         let by_ca = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
