@@ -1,7 +1,7 @@
 //! Names the snapshot in the error of a request that a snapshot prevents.
 //!
-//! Always true: only the message changes, unless the client requests more. Clients get the codes that
-//! they know from object lock and from buckets that are not empty.
+//! Always true: only the message changes, unless the request has `x-minikv-details`. Clients get the
+//! codes that they know from object lock and from buckets that are not empty.
 
 use futures::future::BoxFuture;
 use minikv_service::ops::bucket_snapshots::{explain_protection, obstacle_to_deletion};

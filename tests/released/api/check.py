@@ -21,7 +21,7 @@ def checks(scratch: Path) -> Iterator[tuple[str, list[str]]]:
     yield from self_test.checks(scratch)
     build = build_workspace(releases.WORKSPACE, scratch)
     # Releases share most of their lines, so each line is compiled once.
-    consumer = list(dict.fromkeys(line for lines in consumers.values() for line in lines))
+    consumer = list(dict.fromkeys(line for lines in consumers.values() for line in lines if not line.endswith(releases.WITHDRAWN)))
     yield f"the consumers of {', '.join(consumers)} compile", rules.breaks(build, consumer)
     api = Api(build, releases.PUBLIC_CRATES)
     yield "exports are explicit", rules.wildcards(api)

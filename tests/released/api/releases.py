@@ -6,6 +6,8 @@ from pathlib import Path
 DIRECTORY = Path(__file__).resolve().parent
 WORKSPACE = DIRECTORY.parents[2]
 PUBLIC_CRATES = ["minikv", "minikv_core", "minikv_net", "minikv_proto"]
+# The one released use that cannot hold, because its crate has no stable release. The changelog of 0.6 says so.
+WITHDRAWN = "// type Watch of openraft_rt::AsyncRuntime for minikv_core::env::runtime::EnvRuntime"
 
 
 def load() -> dict[str, list[str]]:

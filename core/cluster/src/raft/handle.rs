@@ -276,7 +276,7 @@ impl RaftHandle {
     /// lost, and when openraft stops. Then it returns.
     pub(crate) async fn follow_state(&self, mut on_change: impl FnMut()) {
         let Some(among) = &self.among else { return };
-        // `all` changes several times for every entry. openraft updates it after `server`, and callers read it.
+        // Callers read `all`, which changes several times for every entry. openraft updates it after `server`.
         let (mut server, mut all) = (self.raft.server_metrics(), self.raft.metrics());
         let mut reported = None;
         loop {

@@ -7,7 +7,8 @@
 //!   has fsynced that exact record. openraft can request it earlier, because a majority of other
 //!   nodes suffices to commit it. The wait is here and not in `apply`, because openraft's own test
 //!   suite calls `apply` with entries that no log ever held;
-//! * a read returns a bounded number of bytes, and at least one entry.
+//! * a read returns a bounded number of bytes, and at least one entry. `read_ahead` bounds the
+//!   entries to apply.
 
 use std::fmt::Debug;
 use std::io;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use std::vec;
 
 use futures::stream::{self, Stream};
-use minikv_base::env::clock;
+use minikv_base::env::{clock, task};
 use minikv_base::ids::GroupId;
 use minikv_proto::peer;
 use minikv_storage::log::{EntryPart, Log, LogError, LogItem};
@@ -231,6 +232,9 @@ impl RaftLogReader<Types> for RaftLog {
                 .map_or(0, |replica| replica.applied());
             self.read_ahead.admit(&mut read, applied);
             entries.extend(read.into_iter().map(Ok));
+            if next < to {
+                task::yield_now().await;
+            }
         }
         stream::iter(entries)
     }

@@ -18,7 +18,7 @@
 //!   no follower times out between two heartbeats, and one slow disk does not delay the election of
 //!   another leader;
 //! * the heartbeat interval is at least 1.5 times the longest round trip to a voter, up to the same
-//!   maximum.
+//!   maximum, so that a response arrives before the next heartbeat is due.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

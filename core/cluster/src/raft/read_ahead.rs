@@ -1,7 +1,7 @@
 //! Limits the memory of committed entries that wait to be applied.
 //!
 //! openraft reads a whole range of entries before it applies the first one. After a crash, that range
-//! is everything since the checkpoint. Beyond a limit, commands are therefore *unloaded*: openraft
+//! can be everything since the checkpoint. Beyond a limit, commands are therefore *unloaded*: openraft
 //! holds only their IDs, and they are read again when their turn comes.
 //!
 //! Always true: membership entries stay loaded, because openraft returns them to its callers.

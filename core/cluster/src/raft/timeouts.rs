@@ -6,6 +6,6 @@ use std::time::Duration;
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
 
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
-/// A follower grants no vote for this long after a heartbeat. openraft uses the longest election
-/// timeout. Reads never rely on the lease.
+/// For this long after a heartbeat or a start, a follower votes for no node but its leader. openraft
+/// uses the longest election timeout. Reads never rely on the lease.
 pub(super) const LEADER_LEASE: Duration = Duration::from_millis(600);

@@ -2,7 +2,7 @@
 //!
 //! openraft sends the request once. From then on, this leader accepts no writes and sends no
 //! heartbeats. If no node takes over within an election timeout, it campaigns again. A leader with
-//! a stalled disk or a wrong clock must not campaign, so it repeats the request instead.
+//! a stalled disk must not campaign and would wait indefinitely, so the request is also repeated.
 //!
 //! Always true: this only requests a transfer. An election decides the leader.
 //!
@@ -92,7 +92,7 @@ impl RaftHandle {
     }
 
     /// Tries these nodes in turn, most up to date first, until one takes over. Returns false if
-    /// this node still leads.
+    /// this node still leads, or campaigns to lead again.
     pub async fn transfer_leadership(&self, to: &BTreeSet<u64>, timeout: Duration) -> bool {
         let deadline = clock::now() + timeout;
         let mut left = self.best_last(to.iter().copied());
@@ -103,7 +103,8 @@ impl RaftHandle {
             }
             // Wait until the target wins an election and this node learns of it.
             let until = deadline.min(clock::now() + self.attempt_timeout());
-            while clock::now() < until {
+            // If the transfer has expired, this node must win its own election before it can ask again.
+            while clock::now() < if self.status().leads { until } else { deadline } {
                 if self.has_stepped_down() {
                     return true;
                 }

@@ -58,7 +58,7 @@ pub struct ReceivedSnapshot {
     pub _loan: Option<OverlayLoan>,
 }
 
-/// One group's turn to create its receive directory.
+/// A guard that lets one group at a time create its receive directory.
 ///
 /// A failed fsync can lose every new name in a directory, and a later fsync does not bring it back.
 /// The groups share the parent, so each makes its names durable or removes them before the next begins.
@@ -66,16 +66,16 @@ struct DirectoryCreation<'a> {
     replica: &'a Replica,
     /// False for an older directory, which may record that a cleanup is due.
     remove_on_drop: bool,
-    _turn: MutexGuard<'a, ()>,
+    _lock: MutexGuard<'a, ()>,
 }
 
 impl<'a> DirectoryCreation<'a> {
     async fn begin(replica: &'a Replica) -> io::Result<DirectoryCreation<'a>> {
-        let turn = replica.store.creating_snapshot_dir.lock().await;
+        let lock = replica.store.creating_snapshot_dir.lock().await;
         Ok(DirectoryCreation {
             replica,
             remove_on_drop: !has_directory(replica)?,
-            _turn: turn,
+            _lock: lock,
         })
     }
 

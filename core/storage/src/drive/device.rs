@@ -320,7 +320,7 @@ impl Drive {
             .map_err(DriveReadError::into_inner)
     }
 
-    /// Like `on_read_thread`, but tells a timeout from other errors.
+    /// Like `on_read_thread`, but distinguishes a timeout from other errors.
     pub(super) async fn read_with_deadline<T: Send + 'static>(
         &self,
         work: BoxFuture<'static, Result<T, DriveError>>,

@@ -206,7 +206,7 @@ impl Drop for Executor {
     }
 }
 
-/// Makes an executor the one of this thread. Dropping this restores the previous one.
+/// Makes an executor current on this thread. Dropping this restores the previous one.
 struct Running(Option<Arc<Shared>>);
 
 impl Running {
@@ -299,7 +299,7 @@ impl fmt::Debug for Timer {
     }
 }
 
-// The released `EnvRuntime` is unwind safe. A task cannot panic while the schedule is locked.
+// The released `EnvRuntime` is unwind safe. No task runs while the schedule is locked.
 impl std::panic::RefUnwindSafe for Shared {}
 
 #[cfg(test)]
