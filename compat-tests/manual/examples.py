@@ -49,7 +49,7 @@ EXCLUDED = [
     ("guides/from-minio.md", "iam export", "needs MinIO"),
     ("operations/server.md", "packaging/build.sh", "builds and installs a system package"),
     ("operations/server.md", "alias minikv-as", "needs systemd"),
-    ("operations/server.md", "before-upgrade", "needs systemd, and installs a system package"),
+    ("operations/upgrade.md", "before-upgrade", "needs systemd, and installs a system package"),
     ("operations/server.md", "journalctl", "needs systemd"),
     ("operations/server.md", "docker/files.sh", "needs Docker; see compat-tests/containers/run.sh"),
     ("operations/server.md", "docker compose", "needs Docker; see compat-tests/containers/run.sh"),
@@ -201,6 +201,12 @@ def imports_and_backups(node: Machine, other: Machine, *_: Machine) -> None:
     node.follow("guides/import.md", "--dry-run")
     node.follow("guides/from-minio.md", "MINIKV_FROM_ACCESS_KEY")
     node.follow("operations/backup.md", "--verify", "s3://vault")
+    node.run("minikv delete vault/a")
+    node.values["photos/a.txt"] = "vault/a"
+    node.follow("operations/backup.md", "--s3-addr")
+    node.wait_for("curl -sf localhost:9004/readyz")
+    node.follow("operations/backup.md", "minikv cp")
+    expect("hello", node.run("minikv get vault/a"))
     node.stop()
     node.follow("operations/backup.md", "/srv/minikv")
     expect("hello", node.run("minikv get vault/a --data-dir /srv/minikv"))
@@ -229,6 +235,7 @@ def service_maintenance(node: Machine, *_: Machine) -> None:
     node.start("minikv server --config minikv.toml")
     node.run("minikv bucket create photos && minikv put photos/a README.md")
     node.follow("operations/server.md", "minikv status", "key rotate", "minikv verify", "./photos\n")
+    expect("cluster version is now", node.follow("operations/upgrade.md", "cluster upgrade"))
     node.stop()
     node.run("cmp README.md photos/a && rm -r photos")
     node.follow("operations/server.md", "--stopped")
