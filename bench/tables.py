@@ -17,7 +17,7 @@ from pathlib import Path
 
 from cluster import ACCESS, ENVIRONMENT, SECRET, Store, local_store, spawn, start_garage
 from harness import responds
-from shared import launcher
+from shared import chart, launcher
 from shared.launcher import (
     RELEASE,
     free_port,
@@ -26,6 +26,7 @@ from shared.launcher import (
 )
 
 MINIKV = str(RELEASE / "minikv")
+DOCS = Path(__file__).resolve().parents[1] / "docs"
 PEERS = {name: path for name in ("minio", "garage", "versitygw", "etcd") if (path := shutil.which(name))}
 
 
@@ -73,10 +74,23 @@ SECTIONS: dict[str, Callable[[], None]] = {
 }
 
 
+def draw_chart() -> None:
+    """Draws the published figures, so that the README agrees with the manual."""
+    costs = chart.parse_costs((DOCS / "reference/performance.md").read_text(encoding="utf-8"))
+    image = DOCS / "images/cost.svg"
+    image.write_text(chart.draw(costs), encoding="utf-8")
+    print(f"wrote {image}")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser("bench/run.sh tables", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", action="append", choices=SECTIONS, help="print only this table; may be repeated")
-    names = parser.parse_args().only or SECTIONS
+    parser.add_argument("--chart", action="store_true", help="only redraw the README's chart from the published table; needs no build")
+    arguments = parser.parse_args()
+    if arguments.chart:
+        draw_chart()
+        return
+    names = arguments.only or SECTIONS
     models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text()) or [os.uname().machine]
     memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     print(f"{os.cpu_count()} cores of {models[0]}, {memory_gib:.0f} GiB of memory; peers: {', '.join(PEERS) or 'none'}")
