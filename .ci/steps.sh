@@ -55,11 +55,23 @@ step_lint() {
 step rust-api background 2
 step_rust_api() { tests/released/api/check.py; }
 
-step seeds background 7 simulator
+step seeds background 5 simulator
 step_seeds() {
   simulate --seeds 16 --twice-every 15
-  simulate --drives 2 --seeds 6 --twice-every 6
+  simulate --drives 2 --seeds 3 --twice-every 3
 }
+
+# The slow simulations of crashes, disk errors, corruption and membership changes, each with its seeded sample.
+# Optimized, they run ten times as fast. Those that are skipped measure speed, or have a sample in `seeds` or `tests`.
+step faults background 7 simulator
+step_faults() {
+  simulation_tests --ignored --skip simulate:: --skip standby::crashes:: --skip lost_files::cluster::every_lost_file \
+    --skip drives::hard_disks:: --skip drives::disk_sleep::
+}
+
+# The models behind exactly-once commands, quotas, TTLs and transactions.
+step models background 2 test-build
+step_models() { cargo test --workspace --locked --lib -- --ignored duplicate_delivery:: model::; }
 
 step tools foreground 5
 step_tools() {

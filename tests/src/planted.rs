@@ -112,6 +112,10 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/cluster/src/raft/restart.rs", "own.leader_id.term >= term", "true"),
     bug("candidate-has-stepped-down", "a transfer counts as done when it has expired and the leader campaigns again", Unit("node", "raft_tests::transfer_fails_if_it_expires_and_the_leader_is_elected_again"))
         .edit("core/cluster/src/raft/transfer.rs", "matches!(state, ServerState::Leader | ServerState::Candidate)", "matches!(state, ServerState::Leader)"),
+    bug("transfer-to-an-offline-voter", "a leader with a wrong clock keeps stepping down for a node that is offline", Integration("members::clocks::leader_with_a_wrong_clock_stays_if_no_better_voter_is_online"))
+        .edit("core/cluster/src/leader/leadership_transfer.rs", "BTreeSet::from_iter(raft.caught_up())", "other_voters(group, &raft, wrong_clocks)"),
+    bug("backlog-held-in-memory", "all committed entries stay in memory until they are applied", Unit("cluster", "raft::storage_suite::backlog_is_applied_in_full_without_being_held_in_memory"))
+        .edit("core/cluster/src/raft/read_ahead.rs", "memory::scaled(MAX_BYTES)", "usize::MAX"),
     bug("lost-transfer-not-repeated", "a leader requests a transfer only once", Unit("node", "raft_tests::leader_that_must_not_campaign_repeats_a_lost_transfer"))
         .edit("core/cluster/src/raft/transfer.rs", "asked.elapsed() > self.attempt_timeout()", "false"),
     // Lost files

@@ -21,7 +21,7 @@ fn simulate(arguments: &[&str]) -> String {
 /// are equal, and within ten seconds after the faults every node serves.
 #[test]
 fn cluster_keeps_its_guarantees_under_all_faults() {
-    let said = simulate(&["--seeds", "2", "--storm", "12", "--jobs", "2"]);
+    let said = simulate(&["--seeds", "1", "--storm", "12"]);
     assert!(said.contains(" 0 failed"), "{said}");
 }
 

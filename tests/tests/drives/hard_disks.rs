@@ -72,7 +72,10 @@ async fn measure(drives: usize, clients: u64, len: u64) -> [f64; 2] {
 fn uploads_and_downloads_keep_hard_disks_busy() {
     for drives in [6, 12] {
         for (clients, mib) in [(1, 256), (4, 64), (4, 8)] {
-            let [up, down] = run(1, measure(drives, clients, mib << 20));
+            // The seed decides which objects share drives.
+            let runs = [1, 2, 3, 4].map(|seed| run(seed, measure(drives, clients, mib << 20)));
+            let [up, down] = [0, 1]
+                .map(|way| runs.iter().map(|shares| shares[way]).sum::<f64>() / runs.len() as f64);
             println!(
                 "{drives} drives, {clients} clients, {mib} MiB: upload {up:.2}, download {down:.2}"
             );

@@ -101,3 +101,33 @@ fn first_of_two_nodes_judges_its_clock_as_a_single_node_while_the_second_is_off(
         assert!(is_trusted().await);
     });
 }
+
+/// Found by seed 850032. Each election restarted the timers, so nothing ever expired.
+#[test]
+fn leader_with_a_wrong_clock_stays_if_no_better_voter_is_online() {
+    Sim::new(52).run(async {
+        let world = World::start(52, 3).await;
+        for node in 4..=7 {
+            world.nodes.join();
+            world.until_active(node).await;
+        }
+        clock::sleep(Duration::from_secs(10)).await;
+        until("no change is under way", || world.nodes.is_settled()).await;
+        let term = |node| {
+            let mut replicas = world.node(node).replicas().into_iter();
+            Some(replicas.find(|replica| replica.group.0 == 1)?.term)
+        };
+        let leader = world.nodes.leader(1).unwrap();
+        let followers =
+            Vec::from_iter((1..=7).filter(|node| *node != leader && term(*node).is_some()));
+        assert_eq!(followers.len(), 2);
+        world.nodes.crash(followers[0], None);
+        world
+            .nodes
+            .set_wall_offset_ms(followers[1], -(DAY_MS as i64));
+        world.nodes.set_wall_offset_ms(leader, DAY_MS as i64);
+        let before = term(leader);
+        clock::sleep(Duration::from_secs(30)).await;
+        assert_eq!(term(leader), before);
+    });
+}

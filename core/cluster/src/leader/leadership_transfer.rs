@@ -5,7 +5,7 @@
 //!   an fsync is pending for 2 s ──> ask the voter with the longest log to lead ──> still leader: stop heartbeats
 //!     ──> do not campaign ──> fsyncs complete: back to normal
 //!   the disk is nearly full ──────> try each voter until one leads; not repeated until this disk has had free space
-//!   the clock is wrong ───────────> try the voters with correct clocks ──> do not campaign unless there is no leader
+//!   the clock is wrong ───────────> try the caught-up voters with correct clocks ──> do not campaign unless there is no leader
 //!   no node took over, in any case ──> retry the voter with the longest log (`raft::transfer`)
 //! ```
 //! A leader with a stalled fsync still sends heartbeats, and its followers commit its proposals.
@@ -169,7 +169,12 @@ async fn check(
         if !leads || before.is_some_and(|at| at.elapsed() < ASK_AGAIN_AFTER) {
             return Some(TransferReason::ClockWrong(before));
         }
-        let others = other_voters(group, &raft, wrong_clocks);
+        // A transfer to a node that is down stops writes, and its election restarts the leader's timers.
+        let caught_up = BTreeSet::from_iter(raft.caught_up());
+        let others = &other_voters(group, &raft, wrong_clocks) & &caught_up;
+        if others.is_empty() {
+            return Some(TransferReason::ClockWrong(before));
+        }
         tracing::warn!(group = %group.id, ?others, "the clock is wrong; transferring leadership to another node");
         raft.transfer_leadership(&others, TRANSFER_TIMEOUT).await;
         return Some(TransferReason::ClockWrong(Some(clock::now())));

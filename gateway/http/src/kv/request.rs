@@ -83,7 +83,11 @@ fn text(headers: &HeaderMap, name: &HeaderName) -> Result<Option<String>, KvCall
 /// Checksums that the client sent.
 pub fn claims(headers: &HeaderMap) -> Result<Claims, KvCallError> {
     let plain = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let sums = Algorithm::ALL.into_iter();
+    // Most requests have none, and one scan is cheaper than a lookup for each algorithm.
+    let has_sums = headers
+        .keys()
+        .any(|name| Algorithm::by_header(name.as_str()).is_some());
+    let sums = Algorithm::ALL.into_iter().filter(|_| has_sums);
     let sums = sums.filter_map(|algorithm| Some((algorithm, plain(algorithm.header())?)));
     Claims::parse(plain("content-md5"), sums, plain("x-amz-trailer"))
         .map_err(|error| KvCallError::invalid(error.to_string()))
