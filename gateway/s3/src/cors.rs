@@ -354,7 +354,7 @@ fn write_headers(out: &mut HeaderMap, rule: &CorsRule, origin: &str) {
 }
 
 fn put(out: &mut HeaderMap, name: HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::try_from(value) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
         out.insert(name, value);
     }
 }

@@ -397,7 +397,7 @@ impl FormReply {
             }
             None => location.clone(),
         };
-        if let Ok(to) = HeaderValue::try_from(to) {
+        if let Ok(to) = HeaderValue::from_bytes(to.as_bytes()) {
             parts.headers.insert(LOCATION, to);
         }
         let mut body = Bytes::new();

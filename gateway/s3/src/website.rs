@@ -275,7 +275,7 @@ fn redirect(to: &WebsiteRedirect, replaced: Page) -> Result<Page, WireError> {
     let (mut replaced, _) = replaced.into_parts();
     let mut page = Response::builder()
         .status(to.status as u16)
-        .header(LOCATION, &to.location)
+        .header(LOCATION, to.location.as_bytes())
         .body(ReplyBody::empty())
         .map_err(invalid_uri)?;
     for (name, value) in &replaced.headers {

@@ -107,7 +107,7 @@ impl Signed {
     fn header_map(&self) -> HeaderMap {
         let pairs = self.message.headers.iter().map(|(name, value)| {
             let name = HeaderName::try_from(name).unwrap();
-            (name, HeaderValue::try_from(value).unwrap())
+            (name, HeaderValue::from_bytes(value.as_bytes()).unwrap())
         });
         pairs.collect()
     }

@@ -72,7 +72,7 @@ impl<'a> Call<'a> {
     pub fn unsigned(mut self, name: &'static str, value: &str) -> Self {
         self.unsigned.push((
             HeaderName::from_static(name),
-            HeaderValue::try_from(value).unwrap(),
+            HeaderValue::from_bytes(value.as_bytes()).unwrap(),
         ));
         self
     }

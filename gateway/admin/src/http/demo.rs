@@ -242,7 +242,7 @@ fn headers_of(head: &ObjectHead) -> HeaderMap {
     ];
     fields
         .into_iter()
-        .filter_map(|(name, value)| Some((name, HeaderValue::try_from(value).ok()?)))
+        .filter_map(|(name, value)| Some((name, HeaderValue::from_bytes(value.as_bytes()).ok()?)))
         .collect()
 }
 

@@ -146,7 +146,7 @@ impl ClientCall {
                 |_| Failure::new(Exit::Usage, format!("{text:?} cannot be sent in a header"));
             headers.insert(
                 HeaderName::from_static(name),
-                HeaderValue::from_str(text).map_err(invalid)?,
+                HeaderValue::from_bytes(text.as_bytes()).map_err(invalid)?,
             );
         }
         headers.extend(self.copied.clone());

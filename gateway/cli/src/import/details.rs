@@ -38,7 +38,7 @@ impl Details {
         {
             let name = HeaderName::try_from(&entry.name).ok()?;
             headers
-                .try_append(name, HeaderValue::try_from(&entry.text).ok()?)
+                .try_append(name, HeaderValue::from_bytes(entry.text.as_bytes()).ok()?)
                 .ok()?;
         }
         let mut tags = query_pairs(line.text_of("UserTags")).ok()?;

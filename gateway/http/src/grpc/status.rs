@@ -60,7 +60,7 @@ pub fn status_of(refusal: KvErrorResponse, is_known: bool) -> Status {
     ];
     let mut headers = HeaderMap::new();
     for (name, text) in told {
-        let value = text.and_then(|text| HeaderValue::try_from(text).ok());
+        let value = text.and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok());
         headers.extend(value.map(|value| (name, value)));
     }
     let words = words(&said.message, said.fix.as_deref());

@@ -205,7 +205,7 @@ impl<'a> Variables<'a> {
             return headers;
         };
         for (name, value) in pairs(text) {
-            let value = HeaderValue::try_from(value);
+            let value = HeaderValue::from_bytes(value.as_bytes());
             match (HeaderName::try_from(&name), value) {
                 (Ok(name), Ok(mut value)) => {
                     value.set_sensitive(true);

@@ -114,7 +114,7 @@ impl WireError {
         let headers = response.headers_mut();
         for (name, value) in &self.headers {
             // Omit invalid header values, to prevent header injection.
-            if let Ok(value) = HeaderValue::try_from(value) {
+            if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
                 headers.insert(name, value);
             }
         }
@@ -169,7 +169,7 @@ pub fn name_region(response: &mut Response<ReplyBody>, region: &str) {
     if status != StatusCode::NOT_MODIFIED && status.as_u16() < 400 {
         return;
     }
-    if let Ok(region) = HeaderValue::try_from(region) {
+    if let Ok(region) = HeaderValue::from_bytes(region.as_bytes()) {
         response.headers_mut().insert("x-amz-bucket-region", region);
     }
 }

@@ -345,7 +345,7 @@ impl Vault {
             request = request.header("x-vault-token", token.expose_secret());
         }
         if let Some(namespace) = &self.settings.namespace {
-            request = request.header("x-vault-namespace", namespace);
+            request = request.header("x-vault-namespace", namespace.as_bytes());
         }
         let body = whole(body.map(Value::to_string).unwrap_or_default().into());
         let mut request = request.body(body).map_err(SendError::Request)?;

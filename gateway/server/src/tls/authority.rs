@@ -92,7 +92,7 @@ impl Authority {
                 });
             }
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => {
-                let key = KeyPair::generate()?;
+                let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
                 atomic_file::write(&key_path, key.serialize_pem().as_bytes(), 0o600)
                     .map_err(io(&key_path))?;
                 key
@@ -129,7 +129,7 @@ impl Authority {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         // Strict verifiers such as Python 3.13 require this extension.
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let cert = params.signed_by(&key, &self.issuer)?;
         Ok(CertifiedKey::new(
             vec![cert.der().clone()],
@@ -263,9 +263,25 @@ mod tests {
         assert_eq!(left.len(), 2, "{left:?}");
     }
 
+    /// rcgen's default is P-384, whose handshakes are much slower.
+    #[test]
+    fn new_ca_has_a_p256_key() {
+        let dir = tempfile::tempdir().unwrap();
+        Authority::open(dir.path(), NOW).unwrap();
+        let pem = std::fs::read_to_string(dir.path().join("tls/ca-key.pem")).unwrap();
+        assert!(
+            KeyPair::from_pem(&pem)
+                .unwrap()
+                .is_compatible(&rcgen::PKCS_ECDSA_P256_SHA256)
+        );
+    }
+
     #[test]
     fn ca_created_with_a_wrong_clock_is_valid_after_the_correction() {
-        let (key, today) = (KeyPair::generate().unwrap(), date_time_ymd(2030, 1, 1));
+        let (key, today) = (
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            date_time_ymd(2030, 1, 1),
+        );
         for wrong in [0, NOW + CA_DAYS * DAY] {
             let params = ca_params(&key, wrong);
             assert!((params.not_before..params.not_after).contains(&today));

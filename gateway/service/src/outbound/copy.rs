@@ -39,7 +39,10 @@ pub(crate) fn try_put(
     value: &str,
 ) -> Result<(), InvalidHeader> {
     let name: &str = name.as_ref();
-    let (Ok(parsed), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_str(value)) else {
+    let (Ok(parsed), Ok(value)) = (
+        HeaderName::try_from(name),
+        HeaderValue::from_bytes(value.as_bytes()),
+    ) else {
         return Err(InvalidHeader(name.to_owned()));
     };
     out.insert(parsed, value);
@@ -48,7 +51,7 @@ pub(crate) fn try_put(
 
 /// Sets a header. If the value is invalid, a request with these headers fails when it is sent.
 pub fn put(out: &mut HeaderMap, name: impl IntoHeaderName, value: &str) {
-    match HeaderValue::from_str(value) {
+    match HeaderValue::from_bytes(value.as_bytes()) {
         Ok(value) => drop(out.insert(name, value)),
         Err(_) => {
             let name = out.entry(name).key().clone();

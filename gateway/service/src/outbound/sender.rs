@@ -45,8 +45,8 @@ impl Sender {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let bearer = settings.get("token").map(|token| format!("Bearer {token}"));
         if let Some(value) = bearer.as_deref().or(settings.get("authorization")) {
-            let mut value =
-                HeaderValue::from_str(value).map_err(|cause| SendError::Request(cause.into()))?;
+            let mut value = HeaderValue::from_bytes(value.as_bytes())
+                .map_err(|cause| SendError::Request(cause.into()))?;
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }

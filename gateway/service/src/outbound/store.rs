@@ -403,7 +403,7 @@ impl RemoteStore {
         }
         if let Some(keys) = &self.keys {
             if let Some(token) = &keys.session_token {
-                let token = HeaderValue::from_str(token.expose_secret());
+                let token = HeaderValue::from_bytes(token.expose_secret().as_bytes());
                 let mut token = token.map_err(|_| {
                     SendError::Token("the session token cannot be sent in a header".to_owned())
                 })?;

@@ -245,7 +245,7 @@ mod tests {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.not_after = date_time_ymd(until_year, 1, 1);
         params
-            .self_signed(&KeyPair::generate().unwrap())
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
             .unwrap()
             .der()
             .clone()
@@ -286,7 +286,7 @@ mod tests {
         extension.set_criticality(true);
         let mut params = CertificateParams::default();
         params.custom_extensions.push(extension);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let cert = params.self_signed(&key).unwrap();
         let signature = rcgen::SigningKey::sign(&key, b"signed").unwrap();
         let mut verifier = Verifier::any_certificate();
@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn unverified_server_may_have_a_version_1_certificate() {
         const VERSION_3: [u8; 5] = [0xa0, 3, 2, 1, 2];
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let cert = CertificateParams::default().self_signed(&key).unwrap();
         let mut der = cert.der().to_vec();
         // Version 1 has no version field. A longer serial number takes its place.

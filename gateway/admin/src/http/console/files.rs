@@ -229,7 +229,7 @@ fn answer(state: &HttpState, headers: &HeaderMap, name: &str) -> Response {
     let policy = policy(s3.as_deref().unwrap_or_default());
     for (name, value) in [(ETAG, etag), (CONTENT_SECURITY_POLICY, policy)] {
         // Both contain only characters that are valid in headers.
-        if let Ok(value) = HeaderValue::try_from(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             out.insert(name, value);
         }
     }

@@ -213,7 +213,7 @@ fn request(wanted: &PresignRequest, s3: &str) -> Result<Parts, String> {
                 "{name} is not an x-amz- header and does not need to be signed"
             ));
         }
-        let value = HeaderValue::from_str(value);
+        let value = HeaderValue::from_bytes(value.as_bytes());
         let value = value.map_err(|_| format!("{name} has an invalid header value"))?;
         parts.headers.insert(name, value);
     }

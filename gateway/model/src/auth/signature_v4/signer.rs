@@ -45,7 +45,7 @@ impl Signer<'_> {
         let (to_add, signature) =
             self.instructions(method, &uri, headers, payload, None, unix_seconds)?;
         for header in to_add.into_parts().0 {
-            let mut value = HeaderValue::try_from(header.value())?;
+            let mut value = HeaderValue::from_bytes(header.value().as_bytes())?;
             value.set_sensitive(header.sensitive() || header.name() == AUTHORIZATION);
             headers.insert(header.name(), value);
         }
