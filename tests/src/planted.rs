@@ -307,7 +307,7 @@ pub static ALL: &[PlantedBug] = &[
     bug("w4-run-not-fsynced", "a drive acknowledges a run before its fsync", Unit("storage", "drive::tests::appends::acknowledged_run_survives_a_power_cut_at_any_step_of_the_next"))
         .edit("core/storage/src/drive/append.rs", "file.sync_data().await.map_err(failed)?", "()"),
     bug("w5-failed-drive-fails-upload", "a run is not read back into the log", Integration("drives::direct::upload_survives_m_drives_that_fail_hang_or_fill_up"))
-        .edit("core/cluster/src/chunk/route.rs", "self.copy_to_log(appender.stop().await).await", "Err(KvError::Unavailable(error.to_string()))"),
+        .edit("core/cluster/src/chunk/route.rs", "self.copy_to_log(appender.stop().await).await", "Err(KvError::Unavailable(String::new()))"),
     bug("w5-read-misses-queued-pieces", "pieces that a drive has accepted but not written cannot be read", Integration("drives::direct::upload_survives_if_all_drives_reject_pieces_that_they_have_accepted"))
         .edit("core/storage/src/drive/read.rs", "self.state.appends.read(&name, &range)", "None::<Bytes>"),
     bug("w6-open-pack-is-moved", "a fragment is copied while its pack accepts runs", Unit("state", "tests::appends::pack_is_moved_only_after_it_is_closed_and_dropped_only_without_a_lease"))
