@@ -87,6 +87,8 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/cluster/src/raft/log.rs", "map(to_log).collect();«»", "{ let queued = self.log().append(self.group, entries, Box::new(drop)); callback.io_completed(Ok(())); return queued.map_err(failed) }"),
     bug("apply-before-local-fsync", "an entry is applied before its record is durable on this node", Integration("members::consensus::follower_applies_an_entry_only_after_its_own_fsync"))
         .edit("core/cluster/src/raft/log.rs", "«durable.await?»;", "()"),
+    bug("leader-restored-at-start", "a leader that restarts campaigns although it may not", Integration("members::consensus::restarted_leader_does_not_campaign_before_its_boot_is_confirmed"))
+        .edit("core/cluster/src/raft/handle.rs", "enable_leader_restore: Some(«false»)", "true"),
     bug("pre-vote-granted-on-failure", "a pre-vote without a response counts as granted", Integration("members::consensus::isolated_follower_keeps_its_term"))
         .edit("core/cluster/src/raft/network.rs", "«»let request = vote_request_out(request, true);", "{ let granted = VoteResponse::new(request.vote, None, true); return Ok(self.ask(vote_request_out(request, true), option.hard_ttl(), voted_in).await.unwrap_or(granted)) }"),
     bug("read-before-applied", "a member serves a read before it has applied the read index", Integration("members::reads::read_on_a_lagging_follower_sees_the_acknowledged_write")),
@@ -114,10 +116,14 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/cluster/src/raft/transfer.rs", "matches!(state, ServerState::Leader | ServerState::Candidate)", "matches!(state, ServerState::Leader)"),
     bug("transfer-to-an-offline-voter", "a leader with a wrong clock keeps stepping down for a node that is offline", Integration("members::clocks::leader_with_a_wrong_clock_stays_if_no_better_voter_is_online"))
         .edit("core/cluster/src/leader/leadership_transfer.rs", "BTreeSet::from_iter(raft.caught_up())", "other_voters(group, &raft, wrong_clocks)"),
-    bug("backlog-held-in-memory", "all committed entries stay in memory until they are applied", Unit("cluster", "raft::storage_suite::backlog_is_applied_in_full_without_being_held_in_memory"))
+    bug("backlog-held-in-memory", "all committed entries stay in memory until they are applied", Unit("cluster", "raft::storage_suite::backlog_is_read_again_instead_of_being_held_in_memory"))
         .edit("core/cluster/src/raft/read_ahead.rs", "memory::scaled(MAX_BYTES)", "usize::MAX"),
+    bug("backlog-not-read-again", "a command that was unloaded is applied as it is", Unit("node", "raft_tests::long_backlog_is_applied_in_full_after_a_crash"))
+        .edit("core/cluster/src/raft/state_machine.rs", "is_unloaded(entry)", "false"),
     bug("lost-transfer-not-repeated", "a leader requests a transfer only once", Unit("node", "raft_tests::leader_that_must_not_campaign_repeats_a_lost_transfer"))
         .edit("core/cluster/src/raft/transfer.rs", "asked.elapsed() > self.attempt_timeout()", "false"),
+    bug("full-leader-stays", "a leader with a full disk keeps leading once its transfer has expired", Unit("node", "raft_tests::full_leader_retries_the_transfer_after_it_is_elected_again"))
+        .edit("core/cluster/src/leader/leadership_transfer.rs", "failed.elapsed() < ASK_AGAIN_AFTER", "true"),
     // Lost files
     bug("lost-segment-not-noticed", "a member that lost its newest meta segment votes", Integration("lost_files::cluster::lost_meta_segment_cannot_elect_a_leader_that_lacks_writes")),
     bug("new-segment-not-in-manifest", "the manifest keeps naming the segment that the start found", Integration("lost_files::single_node::lost_meta_segment_can_be_restored")),

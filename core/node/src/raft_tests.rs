@@ -1,17 +1,20 @@
-//! The Raft adapter's handling of leader leases and of leadership transfers that get lost.
+//! The Raft adapter's handling of leader leases, lost leadership transfers, and long backlogs.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
+use minikv_base::types::{Conditions, NewContent, VersionSelector};
 use minikv_proto::peer::{self, ask::What, message::Content};
-use minikv_sim::{Delivery, Poller, run};
+use minikv_sim::{Delivery, Machine, Poller, Scope, run, set_machine};
 use prost::Message;
 
 use super::cluster_tests::Nodes;
-use super::tests::{make_bucket, put};
+use super::tests::{make_bucket, new, put};
+use super::{Node, sim_tests};
 
 const POLL: Poller = Poller::within_secs(10).every_ms(10);
 const GROUP: GroupId = GroupId(1);
@@ -89,5 +92,65 @@ fn leader_that_must_not_campaign_repeats_a_lost_transfer() {
         drop_requests(&nodes, |what| matches!(what, What::PreVote(_)));
         POLL.until("node 2 leads", || nodes.raft(2, GROUP).status().leads)
             .await;
+    });
+}
+
+#[test]
+fn full_leader_retries_the_transfer_after_it_is_elected_again() {
+    run(4, async {
+        let nodes = leader_and_follower(4).await;
+        let (leader, follower) = (nodes.raft(1, GROUP), nodes.raft(2, GROUP));
+        let term = leader.status().term;
+        follower.set_may_lead(false, true);
+        drop_requests(&nodes, |what| matches!(what, What::Transfer(_)));
+        let disk = &nodes.disks[0];
+        let space = disk.env().disk.space(Path::new("/")).unwrap();
+        disk.set_capacity(space.capacity - space.free + (64 << 10));
+        clock::sleep(Duration::from_secs(12)).await;
+        assert!(leader.status().leads && leader.status().term > term);
+        follower.set_may_lead(true, true);
+        drop_requests(&nodes, |_| false);
+        Poller::within_secs(20)
+            .until("node 2 leads", || follower.status().leads)
+            .await;
+    });
+}
+
+/// The entries since the checkpoint are several times what `read_ahead` keeps in memory.
+#[test]
+fn long_backlog_is_applied_in_full_after_a_crash() {
+    run(5, async {
+        set_machine(Machine {
+            memory_mib: 128,
+            cores: 1,
+        });
+        let mut options = sim_tests::options();
+        options.data_groups = 1;
+        options.limits.segment_bytes = Some(8 << 20);
+        (
+            options.limits.overlay_bytes,
+            options.limits.checkpoint_entries,
+        ) = (64 << 20, 10_000);
+        let disk = sim_tests::disk(5);
+        let start = Node::start(disk.env(), options.clone());
+        let node = Scope::new("before").spawn(start).await.unwrap().unwrap();
+        let bucket = make_bucket(&node.kv(), "b").await;
+        for key in 0..200 {
+            let mut version = new(1, "etag");
+            version.meta = vec![key; 16_000].into();
+            let (content, any) = (NewContent::Inline("1".into()), Conditions::default());
+            let kv = node.kv();
+            kv.put(&bucket, vec![key].into(), version, content, any)
+                .await
+                .unwrap();
+        }
+        let node = Node::start(disk.after_kill().env(), options).await.unwrap();
+        for key in 0..200 {
+            let found = node
+                .kv()
+                .head(&bucket, &[key], &VersionSelector::Current)
+                .await;
+            assert!(found.unwrap().unwrap().new.meta == vec![key; 16_000]);
+        }
     });
 }

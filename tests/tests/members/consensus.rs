@@ -129,6 +129,21 @@ fn restarted_leader_does_not_continue_its_term() {
     });
 }
 
+/// Its disk could be an old copy, on which a vote is missing.
+#[test]
+fn restarted_leader_does_not_campaign_before_its_boot_is_confirmed() {
+    Sim::new(1).run(async {
+        let world = ThreeNodes::start(1).await;
+        let (leader, _) = world.roles(GROUP);
+        let before = replica(&world, leader).term;
+        world.nodes.crash(leader, Some(&PowerCut::None));
+        world.isolate(leader);
+        world.nodes.start(leader);
+        clock::sleep(Duration::from_secs(5)).await;
+        assert_eq!(replica(&world, leader).term, before);
+    });
+}
+
 /// Either survivor may campaign first, so several seeds are tried.
 #[test]
 #[ignore = "slow"]

@@ -4,7 +4,7 @@
 //! ```text
 //!   an fsync is pending for 2 s ──> ask the voter with the longest log to lead ──> still leader: stop heartbeats
 //!     ──> do not campaign ──> fsyncs complete: back to normal
-//!   the disk is nearly full ──────> try each voter until one leads; not repeated until this disk has had free space
+//!   the disk is nearly full ──────> try each voter until one leads; then not again until this disk has had free space
 //!   the clock is wrong ───────────> try the caught-up voters with correct clocks ──> do not campaign unless there is no leader
 //!   no node took over, in any case ──> retry the voter with the longest log (`raft::transfer`)
 //! ```
@@ -33,13 +33,13 @@ const CHECK_INTERVAL: Duration = clock::LIVENESS_TICK;
 /// Time allowed for the other node to win an election before this one stops its heartbeats.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(600);
 
-/// Once its disk has been full for this long, a node stops trying to transfer leadership and keeps
-/// leading.
+/// A node that is elected after its disk has been full for this long keeps leading, because the
+/// other disks are probably full too.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(5);
 /// How long this node's clock must appear wrong before leadership is transferred. Clocks that are
 /// all adjusted at the same time appear wrong to each other until the nodes poll again.
 const CLOCK_WRONG_FOR: Duration = Duration::from_secs(10);
-/// Delay before a node with a wrong clock retries the transfer.
+/// Delay before a node with a wrong clock, or whose disk has stayed full, retries the transfer.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// After this long without a leader, a node with a wrong clock is better than no leader, because it
 /// gets the correct time from the other nodes.
@@ -50,8 +50,8 @@ const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
 enum TransferReason {
     /// The disk has been stalled since this time.
     DiskStalled(Instant),
-    /// The disk is nearly full, and this node no longer leads or found no successor.
-    DiskFull,
+    /// The disk is nearly full, and a transfer failed at this time. `None`: no transfer is due.
+    DiskFull(Option<Instant>),
     /// The clock is wrong, and a transfer was requested at this time. `None`: this node was not the
     /// leader.
     ClockWrong(Option<Instant>),
@@ -90,7 +90,7 @@ fn check_transferred(group: &Group, reason: Option<TransferReason>) -> Result<()
         Some(TransferReason::DiskStalled(_)) => "disk is stalled",
         Some(TransferReason::ClockWrong(_)) => "clock is wrong",
         // With a full disk, the node keeps leading on purpose if no other node takes over.
-        Some(TransferReason::DiskFull) | None => return Ok(()),
+        Some(TransferReason::DiskFull(_)) | None => return Ok(()),
     };
     let Some(raft) = group.raft() else {
         return Ok(());
@@ -187,15 +187,24 @@ async fn check(
     if has_room {
         return None;
     }
-    let is_tried = matches!(asked, Some(TransferReason::DiskFull));
-    if leads && !is_tried && full_for < GIVES_UP_AFTER {
-        let others = other_voters(group, &raft, &BTreeSet::new());
-        tracing::warn!(group = %group.id, ?others, "the disk is nearly full; transferring leadership to another node");
-        if !raft.transfer_leadership(&others, TRANSFER_TIMEOUT).await {
-            return None;
+    let is_new = full_for < GIVES_UP_AFTER;
+    match asked {
+        // A transfer that has failed expires, and this node is then elected again.
+        Some(TransferReason::DiskFull(Some(failed))) if !raft.has_stepped_down() => {
+            // Each attempt stops the deletes that would free space.
+            let must_wait = failed.elapsed() < ASK_AGAIN_AFTER || raft.caught_up().is_empty();
+            if !leads || (!is_new && must_wait) {
+                return asked;
+            }
         }
+        None | Some(TransferReason::DiskStalled(_) | TransferReason::ClockWrong(_))
+            if leads && is_new => {}
+        _ => return Some(TransferReason::DiskFull(None)),
     }
-    Some(TransferReason::DiskFull)
+    let others = other_voters(group, &raft, &BTreeSet::new());
+    tracing::warn!(group = %group.id, ?others, "the disk is nearly full; transferring leadership to another node");
+    let is_done = others.is_empty() || raft.transfer_leadership(&others, TRANSFER_TIMEOUT).await;
+    Some(TransferReason::DiskFull((!is_done).then(clock::now)))
 }
 
 /// Requests a leadership transfer to `to`. Uses a timeout, because openraft might not respond while

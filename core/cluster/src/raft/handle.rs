@@ -110,7 +110,7 @@ fn config(group: GroupId, may_campaign: bool) -> Config {
         quorum_loss_probe_interval: Some(1_500),
         // A node that was cut off comes back without forcing an election.
         enable_pre_vote: Some(true),
-        // After a start, nothing is served until an entry of a new term has been applied.
+        // Otherwise a former leader campaigns at its start, even if `enable_elect` forbids that.
         enable_leader_restore: Some(false),
         // Checkpoints are triggered by log and memtable size, not by the number of entries
         // (`group::checkpoint`).

@@ -17,8 +17,8 @@
 //! * a leader uses the majority's fsync time, and each follower the slower of that and its own. So
 //!   no follower times out between two heartbeats, and one slow disk does not delay the election of
 //!   another leader;
-//! * the heartbeat interval is at least 1.5 times the longest round trip to a voter, up to the same
-//!   maximum, so that a response arrives before the next heartbeat is due.
+//! * a heartbeat's timeout, which openraft sets to the heartbeat interval, is at least 1.5 times the
+//!   longest round trip to a voter, up to the same maximum.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

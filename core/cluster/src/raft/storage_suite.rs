@@ -104,7 +104,7 @@ fn openrafts_storage_suite_passes() {
 }
 
 #[test]
-fn backlog_is_applied_in_full_without_being_held_in_memory() {
+fn backlog_is_read_again_instead_of_being_held_in_memory() {
     const ENTRIES: u64 = 100;
     let entry = |index: u64| RaftEntry {
         log_id: log_id(1, index),

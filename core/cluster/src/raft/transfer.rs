@@ -118,7 +118,7 @@ impl RaftHandle {
     }
 
     /// A leader whose transfer has expired becomes a candidate, and will probably lead again.
-    fn has_stepped_down(&self) -> bool {
+    pub(crate) fn has_stepped_down(&self) -> bool {
         let state = self.raft().metrics().borrow_watched().state;
         !matches!(state, ServerState::Leader | ServerState::Candidate)
     }
