@@ -281,6 +281,7 @@ pub(crate) async fn receive(
     connection: Arc<Connection>,
     mut frames: MessageStream<Frame>,
 ) {
+    frames.inflow = peer.transit.inflow(lane);
     let end = match lane {
         TrafficClass::Urgent => receive_and_watch(&shared, &peer, &connection, &mut frames).await,
         _ => loop {
@@ -348,6 +349,9 @@ async fn receive_and_watch(
             Either::Right(_) => None,
         };
         let Some(next) = next else {
+            for arriving in peer.transit.check() {
+                connection.send_own(What::Arriving(arriving));
+            }
             ticks += 1;
             let is_clock_due = ticks % CLOCK_TICKS == 0;
             if silent != 1 || is_clock_due || peer.has_sent() {
@@ -386,6 +390,7 @@ async fn take(
             asked_ms: wall_ms,
             wall_ms: clock::wall_ms(),
         })),
+        Some(What::Arriving(arriving)) => peer.transit.note(arriving),
         Some(What::Reaches(reaches)) => peer.set_reached(reaches.nodes),
         Some(What::Passed(passed)) => shared.pass_on(peer.node, lane, passed).await,
         Some(What::Pong(pong)) => {

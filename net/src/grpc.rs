@@ -4,6 +4,7 @@
 //! its own reconnects), and it would copy each message into its own buffer.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::ready;
@@ -20,6 +21,7 @@ use tonic::body::Body;
 
 use crate::deframer::Deframer;
 pub(crate) use crate::deframer::HEADER;
+use crate::transit::Inflow;
 
 pub(crate) const LANE: &str = "/minikv.net.Node/Lane";
 pub(crate) const EXTRA_LANE: &str = "/minikv.net.Node/ExtraLane";
@@ -81,6 +83,8 @@ pub(crate) struct MessageStream<T> {
     body: Incoming,
     unread: Bytes,
     deframer: Deframer,
+    /// Where to count what arrives.
+    pub inflow: Option<Arc<Inflow>>,
     message: PhantomData<fn() -> T>,
 }
 
@@ -89,6 +93,7 @@ pub(crate) fn received<T>(body: Incoming, max_message: usize) -> MessageStream<T
         body,
         unread: Bytes::new(),
         deframer: Deframer::new(max_message),
+        inflow: None,
         message: PhantomData,
     }
 }
@@ -104,6 +109,10 @@ impl<T: Message + Default> MessageStream<T> {
             }
             // HTTP/2 reuses its receive buffer only if nothing refers to it.
             self.unread = Bytes::new();
+            let inflow = self.inflow.as_deref();
+            let _waiting = inflow
+                .filter(|_| self.deframer.is_within_message())
+                .map(Inflow::wait_within_message);
             let Some(frame) = self.body.frame().await else {
                 if self.deframer.is_within_message() {
                     return Err(Status::internal("the stream ended within a message"));
@@ -114,6 +123,9 @@ impl<T: Message + Default> MessageStream<T> {
             match frame.into_data() {
                 Ok(data) => self.unread = data,
                 Err(frame) => frame.trailers_ref().map_or(Ok(()), check_status)?,
+            }
+            if let Some(inflow) = inflow {
+                inflow.add(self.unread.len());
             }
         }
     }

@@ -40,6 +40,7 @@ mod socket;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod transit;
 mod trust;
 
 #[allow(clippy::all)]
@@ -63,6 +64,7 @@ pub use join::ask_to_join_in_place_of;
 pub use join::{JoinAdmission, JoinError, JoinReply, JoinRequest, NotAdmitted, ask_to_join};
 use minikv_base::env::net::{KnownPeer, Net, NotSent, TrafficClass};
 use minikv_base::env::task::JoinHandle;
+use minikv_base::env::transit::Transit;
 use minikv_base::env::{clock, random, task};
 use parking_lot::{Mutex, RwLock};
 use peer::{Opening, Peer};
@@ -327,6 +329,12 @@ impl Net for ClusterNetwork {
         }
         let between = self.shared.node_between(&peer, lane);
         Box::pin(between.unwrap_or(peer).queue(lane).room())
+    }
+
+    fn transit(&self, peer: u64, lane: TrafficClass) -> Transit {
+        let peers = self.shared.peers.read();
+        let peer = peers.get(&peer);
+        peer.map_or_else(Transit::default, |peer| peer.transit.total(lane))
     }
 
     fn receive(&self) -> BoxFuture<'_, (u64, Bytes)> {

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use crate::PeerLink;
 use crate::queue::Queue;
+use crate::transit::TransitMeter;
 
 /// The send queue limits in bytes, one per traffic class: votes and heartbeats; entries and
 /// requests; frames.
@@ -23,6 +24,7 @@ const WANTED_FOR: Duration = Duration::from_secs(10);
 pub(crate) struct Peer {
     pub node: u64,
     queues: [Arc<Queue>; 3],
+    pub transit: TransitMeter,
     state: Mutex<State>,
     is_relayed: AtomicBool,
     /// Notified when the address changes, so that the next attempt starts immediately.
@@ -75,6 +77,7 @@ impl Peer {
         Peer {
             node,
             queues: LIMITS.map(|limit| Arc::new(Queue::new(limit))),
+            transit: TransitMeter::default(),
             state: Mutex::default(),
             is_relayed: AtomicBool::new(false),
             has_moved: Notify::new(),

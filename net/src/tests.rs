@@ -543,10 +543,16 @@ async fn disconnected_nodes_communicate_through_a_relay() {
 /// Forwards bytes until the cable is cut. After that nothing is forwarded, not even the closing of
 /// one end.
 async fn cable(to: String, is_cut: Arc<AtomicBool>) -> String {
+    slow_cable(to, is_cut, Duration::ZERO).await
+}
+
+/// Pauses after every 64 KiB.
+async fn slow_cable(to: String, is_cut: Arc<AtomicBool>, pause: Duration) -> String {
     async fn pump(
         mut from: impl AsyncReadExt + Unpin,
         mut to: impl AsyncWriteExt + Unpin,
         is_cut: Arc<AtomicBool>,
+        pause: Duration,
     ) {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(len @ 1..) = from.read(&mut buffer).await {
@@ -555,6 +561,9 @@ async fn cable(to: String, is_cut: Arc<AtomicBool>) -> String {
             }
             if to.write_all(&buffer[..len]).await.is_err() {
                 return;
+            }
+            if !pause.is_zero() {
+                clock::sleep(pause * len as u32 / buffer.len() as u32).await;
             }
         }
         if is_cut.load(Ordering::Relaxed) {
@@ -567,11 +576,32 @@ async fn cable(to: String, is_cut: Arc<AtomicBool>) -> String {
         while let Ok((near, _)) = listener.accept().await {
             let far = TcpStream::connect(&to).await.unwrap();
             let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-            task::spawn(pump(near_in, far_out, is_cut.clone()));
-            task::spawn(pump(far_in, near_out, is_cut.clone()));
+            task::spawn(pump(near_in, far_out, is_cut.clone(), pause));
+            task::spawn(pump(far_in, near_out, is_cut.clone(), pause));
         }
     });
     address
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_ends_of_a_slow_link_know_that_a_message_is_arriving() {
+    let cluster = Cluster::new();
+    let (one, two) = (cluster.start(1).await, cluster.start(2).await);
+    let mut known = cluster.known(2, &two);
+    let pause = Duration::from_millis(100);
+    known.address = slow_cable(two.address.clone(), Arc::default(), pause).await;
+    one.network.know(vec![known]);
+    // The message takes over three seconds.
+    send(&one, 2, TrafficClass::Bulk, bytes(2 << 20)).await;
+    received(&two).await;
+    for (node, peer) in [(&one, 2), (&two, 1)] {
+        let transit = |lane| node.network.transit(peer, lane);
+        let bulk = transit(TrafficClass::Bulk);
+        assert!(bulk.time > Duration::from_secs(1), "{bulk:?}");
+        assert!((1..=2 << 20).contains(&bulk.bytes), "{bulk:?}");
+        assert_eq!(transit(TrafficClass::Log), Transit::default());
+        assert_eq!(transit(TrafficClass::Urgent), Transit::default());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,6 +5,7 @@
 //! are part of `env` because its clock, tasks and randomness are free functions.
 
 mod disk;
+mod link;
 mod net;
 mod poll;
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //!   node 1 ── send ──> lost? duplicated? ── delay, perhaps a long one ──> inbox of node 2, by time ── cut? ── receive
 //! ```
 //! Always true:
-//! * traffic classes are ignored: any message may overtake any other;
+//! * any message may overtake any other, except on a link with a rate (`link`);
 //! * the same seed and the same messages give the same deliveries, because the network has its own
 //!   random number generator;
 //! * a cut is one-way, and also drops messages that were sent earlier and arrive during the cut;
@@ -19,10 +19,13 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use minikv_base::env::net::{Net, NotSent, TrafficClass};
 use minikv_base::env::sim::{Timer, virtual_time};
+use minikv_base::env::transit::Transit;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::Notify;
+
+use crate::link::Link;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NetworkConditions {
@@ -85,6 +88,8 @@ struct State {
     conditions: NetworkConditions,
     /// The links that are cut, as (from, to).
     cuts: BTreeSet<(u64, u64)>,
+    /// The links that have had a rate, by their lower and higher node.
+    links: BTreeMap<(u64, u64), Link>,
     listeners: BTreeMap<u64, Arc<Inbox>>,
     next: u64,
     sent: u64,
@@ -106,12 +111,18 @@ fn now() -> u64 {
     virtual_time().as_nanos() as u64
 }
 
+/// The key of the link between two nodes, and the direction on it.
+fn link_key(from: u64, to: u64) -> ((u64, u64), usize) {
+    ((from.min(to), from.max(to)), usize::from(from > to))
+}
+
 impl SimNet {
     pub fn new(seed: u64) -> SimNet {
         let state = State {
             rng: SmallRng::seed_from_u64(seed ^ 0x6e65_7477_6f72_6b00),
             conditions: NetworkConditions::default(),
             cuts: BTreeSet::new(),
+            links: BTreeMap::new(),
             listeners: BTreeMap::new(),
             next: 0,
             sent: 0,
@@ -142,6 +153,20 @@ impl SimNet {
         self.shared.state.lock().conditions = conditions;
     }
 
+    /// Limits the rate from `from` to `to`. 0 is unlimited.
+    #[doc(hidden)]
+    pub fn set_rate(&self, from: u64, to: u64, mbit_per_second: u64) {
+        let ((key, direction), mut state) = (link_key(from, to), self.shared.state.lock());
+        state.links.entry(key).or_default().rates[direction] = mbit_per_second * 1_000_000;
+    }
+
+    /// The bytes of all long messages that were sent on links after `set_rate`.
+    #[doc(hidden)]
+    pub fn carried(&self) -> u64 {
+        let state = self.shared.state.lock();
+        state.links.values().flat_map(|link| link.carried).sum()
+    }
+
     /// Drops all messages from `from` to `to` until `clear_cuts` is called.
     pub fn cut(&self, from: u64, to: u64) {
         self.shared.state.lock().cuts.insert((from, to));
@@ -164,7 +189,7 @@ impl SimNet {
 
     /// Forwards a message that was held.
     pub fn deliver(&self, from: u64, to: u64, message: Bytes) {
-        self.shared.state.lock().deliver(from, to, message);
+        self.shared.state.lock().deliver(from, to, message, 0);
     }
 
     /// Number of messages sent so far.
@@ -188,7 +213,8 @@ impl State {
         from + self.rng.next_u64() % (to.saturating_sub(from) + 1)
     }
 
-    fn deliver(&mut self, from: u64, to: u64, message: Bytes) {
+    /// The message leaves after `queued` nanoseconds.
+    fn deliver(&mut self, from: u64, to: u64, message: Bytes, queued: u64) {
         let NetworkConditions {
             delay,
             stray_for,
@@ -200,7 +226,7 @@ impl State {
             false => self.between(delay.0, delay.1),
         };
         self.next += 1;
-        let arrival = (now() + takes, self.next);
+        let arrival = (now() + queued + takes, self.next);
         let inbox = self.listeners.entry(to).or_default();
         inbox.arriving.lock().insert(arrival, (from, message));
         inbox.added.notify_one();
@@ -215,7 +241,7 @@ struct Port {
 }
 
 impl Net for Port {
-    fn send(&self, to: u64, _: TrafficClass, message: Bytes) -> Result<(), NotSent> {
+    fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent> {
         let delivery = match &mut *self.shared.tap.lock() {
             Some(tap) => tap(SentMessage {
                 from: self.node,
@@ -229,14 +255,24 @@ impl Net for Port {
         if delivery == Delivery::Held {
             return Ok(());
         }
+        let (key, direction) = link_key(self.node, to);
+        let link = state.links.get_mut(&key);
+        let queued = link.map_or(0, |link| link.queue(now(), direction, lane, message.len()));
         let conditions = state.conditions;
         if state.happens(conditions.doubled) {
-            state.deliver(self.node, to, message.clone());
+            state.deliver(self.node, to, message.clone(), queued);
         }
         if !state.happens(conditions.lost) {
-            state.deliver(self.node, to, message);
+            state.deliver(self.node, to, message, queued);
         }
         Ok(())
+    }
+
+    fn transit(&self, peer: u64, lane: TrafficClass) -> Transit {
+        let state = self.shared.state.lock();
+        let link = state.links.get(&link_key(self.node, peer).0);
+        link.filter(|_| lane != TrafficClass::Urgent)
+            .map_or_else(Transit::default, |link| link.transit(now()))
     }
 
     fn refusal(&self) -> BoxFuture<'_, u64> {

@@ -21,6 +21,7 @@ pub mod sim;
 #[doc(hidden)]
 pub mod sync;
 pub mod task;
+pub mod transit;
 mod watch;
 
 use std::sync::Arc;

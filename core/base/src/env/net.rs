@@ -17,6 +17,8 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use super::transit::Transit;
+
 /// A traffic class. Messages queue only behind messages of the same class.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum TrafficClass {
@@ -63,6 +65,13 @@ pub trait Net: Send + Sync + 'static {
     /// Resolves when this traffic class's queue may have capacity again.
     fn room(&self, _to: u64, _lane: TrafficClass) -> BoxFuture<'static, ()> {
         Box::pin(futures::future::ready(()))
+    }
+
+    /// How long messages of this class have kept the link to a peer busy, in either direction.
+    /// `Bulk` includes `Log`, which carries its requests and acknowledgments.
+    #[doc(hidden)]
+    fn transit(&self, _peer: u64, _lane: TrafficClass) -> Transit {
+        Transit::default()
     }
 
     /// The next message, with its sender.

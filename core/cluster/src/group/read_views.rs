@@ -33,7 +33,7 @@ use super::Group;
 
 /// The approximate size of one response.
 pub const ANSWER_BYTES: usize = 1 << 20;
-/// A view is held for this long after the last request, which is as long as a request may take.
+/// A view is held for this long after the last request. A reader that takes longer starts over.
 const HOLD_FOR: Duration = Duration::from_secs(3);
 /// The maximum number of held views. Beyond it, the least recently used view is dropped and its
 /// reader starts over.

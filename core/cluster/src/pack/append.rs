@@ -18,8 +18,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt, stream};
-use minikv_base::env::clock;
 use minikv_base::env::task::{self, JoinHandle};
+use minikv_base::env::{clock, transit};
 use minikv_base::ids::{DriveId, StageId};
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
@@ -258,17 +258,29 @@ impl Destination {
         let mut writes: FuturesUnordered<_> = writes.collect();
         let mut waiting: BTreeSet<usize> = (0..self.files.len()).collect();
         let began = clock::now();
+        let delays = Vec::from_iter(
+            waiting
+                .iter()
+                .map(|slot| self.drives.link_delay(&self.pack, *slot)),
+        );
+        let delay = |slots: &BTreeSet<usize>| {
+            slots
+                .iter()
+                .map(|slot| delays[*slot]())
+                .max()
+                .unwrap_or_default()
+        };
         let mut deadline = began + STRIPE_TIMEOUT;
         let error = loop {
-            match clock::timeout_at(deadline, writes.next()).await {
+            match transit::timeout_at(deadline, || delay(&waiting), writes.next()).await {
                 Ok(None) => return Ok(encoder),
                 Ok(Some((slot, Ok(())))) => _ = waiting.remove(&slot),
                 Ok(Some((_, Err(error)))) => break error,
                 Err(_) => break self.give_up_on(&waiting),
             }
             if waiting.len() == self.pack.layout.scheme.parity() {
-                let patience = STRAGGLER_TIMEOUT.max(2 * began.elapsed());
-                deadline = deadline.min(clock::now() + patience);
+                let took = began.elapsed().saturating_sub(delay(&waiting));
+                deadline = deadline.min(began + took + STRAGGLER_TIMEOUT.max(2 * took));
             }
         };
         // A drive notices that it hangs only if its writes reach their deadline.

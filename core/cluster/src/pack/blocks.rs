@@ -5,10 +5,12 @@
 //! * only verified blocks are returned or decoded;
 //! * a read fails only if fewer than k fragments can supply some block;
 //! * a dead drive delays few reads: after a failure it is tried last for a while;
-//! * a drive that keeps answering is busy, not slow. Its reads are not decoded, which would multiply
-//!   the load by k.
+//! * a drive that keeps answering, or whose link is busy, is not slow. Its reads are not decoded,
+//!   which would multiply the load by k.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::pending;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -18,6 +20,7 @@ use futures::future::{BoxFuture, Either, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 use minikv_base::buffers::Buffer;
 use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::transit;
 use minikv_base::ids::DriveId;
 use minikv_state::read::StoredPack;
 use minikv_storage::drive::{READ_BUFFERS, SlotBlocks};
@@ -75,8 +78,18 @@ impl Hedging {
     }
 
     /// Waits until a read that starts now may be decoded instead.
-    async fn permit(&self, pack: &StoredPack, slot: usize) -> Option<SemaphorePermit<'_>> {
-        clock::sleep(SLOW_AFTER).await;
+    async fn permit(
+        &self,
+        pack: &StoredPack,
+        slot: usize,
+        link_delay: impl Fn() -> Duration,
+    ) -> Option<SemaphorePermit<'_>> {
+        let Err(_) = transit::timeout_at(
+            clock::now() + SLOW_AFTER,
+            link_delay,
+            pending::<Infallible>(),
+        )
+        .await;
         loop {
             if self.is_slow(pack, slot) {
                 let permit = self.permits.acquire().await.ok();
@@ -151,7 +164,8 @@ impl Drives {
             };
         }
         let hedged = pin!(async {
-            let _permit = self.hedging.permit(pack, slot).await;
+            let delay = self.link_delay(pack, slot);
+            let _permit = self.hedging.permit(pack, slot, delay).await;
             decode().await
         });
         match select(&mut direct, hedged).await {
@@ -236,7 +250,11 @@ impl Drives {
         let (mut present, mut inputs) = (Vec::new(), Vec::new());
         let mut failure: Option<FragmentError> = None;
         while present.len() < scheme.data() {
-            match clock::timeout(SLOW_AFTER, reading.next()).await {
+            let tried = slots[..slots.len() - untried.len()].iter();
+            let waiting = tried.filter(|slot| !present.contains(*slot) && !failed.contains(*slot));
+            let delays = Vec::from_iter(waiting.map(|slot| self.link_delay(pack, *slot)));
+            let delay = || delays.iter().map(|delay| delay()).max().unwrap_or_default();
+            match transit::timeout_at(clock::now() + SLOW_AFTER, delay, reading.next()).await {
                 Ok(Some((slot, Ok(input)))) => {
                     present.push(slot);
                     inputs.push(input);

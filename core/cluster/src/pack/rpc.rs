@@ -20,6 +20,7 @@ use minikv_proto::control::{request, response};
 use minikv_proto::drive::{self as wire, ask::What};
 use minikv_proto::peer::{ask, reply};
 use minikv_state::entry::crc64;
+use minikv_state::read::StoredPack;
 use minikv_storage::drive::{
     AppendPiece, Drive, DriveError, FragmentName, PAGE_BLOCK_BYTES, PackLayout, PackTrailer,
     SlotBlocks,
@@ -170,6 +171,25 @@ impl Drives {
         };
         outcome_from_wire(std::mem::take(&mut answer.error), answer.damaged)?;
         Ok(answer)
+    }
+
+    /// Returns a function that says by how much the link to a slot's drive can have delayed a request
+    /// that begins now.
+    pub(super) fn link_delay(
+        &self,
+        pack: &StoredPack,
+        slot: usize,
+    ) -> impl Fn() -> Duration + use<'_> {
+        let peers = self.link.get().and_then(|link| link.peers.as_deref());
+        let link = peers.and_then(|peers| {
+            let node = self.map().node_of(pack.file(slot)?.0)?;
+            Some((peers, node, peers.transit(node)))
+        });
+        move || {
+            link.map_or(Duration::ZERO, |(peers, node, earlier)| {
+                peers.transit(node).delay_since(earlier)
+            })
+        }
     }
 
     fn peers_for(&self, node: NodeId) -> Result<&dyn Peers, DriveError> {

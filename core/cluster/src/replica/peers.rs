@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::transit::Transit;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_proto::control;
 use minikv_proto::peer::{ask, reply};
@@ -44,8 +45,14 @@ pub trait Peers: Send + Sync + 'static {
         None
     }
 
-    /// Sends a request to the replica of `group` on node `to`. For object data, the timeout starts
-    /// again whenever the node answers an earlier request of the same kind.
+    /// How long the link to a node has been busy, for deadlines that span several requests.
+    fn transit(&self, _node: NodeId) -> Transit {
+        Transit::default()
+    }
+
+    /// Sends a request to the replica of `group` on node `to`. For entries and object data, the
+    /// timeout does not run while the link is busy. For object data, it also starts again
+    /// whenever the node answers an earlier request of the same kind.
     fn ask(
         &self,
         to: NodeId,

@@ -1,13 +1,16 @@
 //! Sends a request to a peer and waits for the response.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use minikv_base::env::clock;
+use minikv_base::env::net::TrafficClass;
 use minikv_base::env::task::{self, JoinHandle};
+use minikv_base::env::transit::Transit;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::replica::peers::{PeerError, PeerFailure, Peers};
 use minikv_proto::control;
@@ -15,6 +18,7 @@ use minikv_proto::peer::{self, ask, message::Content, reply};
 use minikv_state::cluster_version::ClusterVersion;
 use tokio::sync::oneshot;
 
+use super::deadline::Deadline;
 use super::window::Transfer;
 use super::wire::{Request, Response};
 use super::{Inner, REFUSED};
@@ -76,6 +80,10 @@ impl Peers for TransportPeers {
 
     fn round_trip(&self, node: NodeId) -> Option<Duration> {
         self.0.round_trips.get(node)
+    }
+
+    fn transit(&self, node: NodeId) -> Transit {
+        self.0.net.transit(node.0, TrafficClass::Bulk)
     }
 
     fn ask(
@@ -179,10 +187,11 @@ impl Inner {
         timeout: Duration,
     ) -> Result<Response, PeerError> {
         let Some(transfer) = request.transfer() else {
-            let response = clock::timeout(timeout, self.exchange(to, group, request, timeout));
-            return response
-                .await
-                .unwrap_or_else(|_| Err(PeerError::other(to, TIMED_OUT)));
+            let deadline =
+                Deadline::new(&*self.net, to, request.delayed_by(), clock::now() + timeout);
+            let exchange = pin!(self.exchange(to, group, request, deadline));
+            let response = deadline.limit(exchange).await;
+            return response.unwrap_or_else(|_| Err(PeerError::other(to, TIMED_OUT)));
         };
         // In its own task, because nothing polls the reads of a download whose client has stalled.
         let inner = self.clone();
@@ -206,29 +215,33 @@ impl Inner {
         let mut was_busy = false;
         let exchanges = async {
             loop {
-                let within = timeout * TRANSFER_PATIENCE;
-                match self.exchange(to, group, request.clone(), within).await {
+                let at = clock::now() + timeout * TRANSFER_PATIENCE;
+                let deadline = Deadline::new(&*self.net, to, TrafficClass::Bulk, at);
+                match self.exchange(to, group, request.clone(), deadline).await {
                     Err(error) if error.is_busy() => was_busy = true,
                     response => return response,
                 }
                 clock::sleep(BUSY_DELAY).await;
             }
         };
-        let response = self.windows.run((to, transfer), timeout, exchanges).await;
-        match response {
+        let transit = || self.net.transit(to.0, TrafficClass::Bulk);
+        let response = self
+            .windows
+            .run((to, transfer), timeout, transit, exchanges);
+        match response.await {
             Ok(response) => response,
             Err(_) if was_busy => Err(PeerError::new(to, PeerFailure::Busy)),
             Err(_) => Err(PeerError::other(to, TIMED_OUT)),
         }
     }
 
-    /// Sends a request once. The peer gives up after `within`; the caller sets its own timeout.
+    /// Sends a request once. The peer gives up at the deadline; the caller sets its own timeout.
     async fn exchange(
         &self,
         to: NodeId,
         group: GroupId,
         request: Request,
-        within: Duration,
+        deadline: Deadline<'_>,
     ) -> Result<Response, PeerError> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let (sender, response) = oneshot::channel();
@@ -245,7 +258,6 @@ impl Inner {
             what,
             within_ms: 0,
         }));
-        let deadline = clock::now() + within;
         let sent = self.send(to, lane, &mut message, envelope.as_deref(), deadline);
         sent.await
             .map_err(|not_sent| PeerError::other(to, not_sent))?;

@@ -14,6 +14,7 @@ use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Inner;
+use super::deadline::Deadline;
 use super::handler_budget::Busy;
 use super::wire::{Request, Response};
 use crate::peer_requests;
@@ -114,12 +115,9 @@ impl Inner {
         {
             return;
         }
-        let sent = clock::timeout_at(
-            deadline,
-            self.send(from, lane, &mut message, envelope.as_deref(), deadline),
-        )
-        .await;
-        if let Ok(Err(error)) = sent {
+        let deadline = Deadline::new(&*self.net, from, lane, deadline);
+        let sending = pin!(self.send(from, lane, &mut message, envelope.as_deref(), deadline));
+        if let Ok(Err(error)) = deadline.limit(sending).await {
             tracing::debug!(to = from.0, %error, "could not send a response");
         }
     }

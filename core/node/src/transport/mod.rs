@@ -6,7 +6,7 @@
 //! ```
 //! Always true:
 //! * every request ends with a response or, after its timeout, an error. Silence is never taken as
-//!   a response. The timeout includes waiting on a full lane;
+//!   a response. For entries and object data, the timeout does not run while the link is busy (`deadline`);
 //! * object data in flight is bounded in bytes by its sender (`window`) and by its receiver
 //!   (`handler_budget`);
 //! * read-only work stops when its request times out. Work that changes this node is still
@@ -27,6 +27,7 @@
 //! (`boot::exchange`).
 
 mod client;
+mod deadline;
 mod handler;
 mod handler_budget;
 mod heartbeat_replies;
@@ -57,6 +58,7 @@ use prost::Message;
 use tokio::sync::oneshot;
 
 use self::client::TransportPeers;
+use self::deadline::Deadline;
 use self::handler::PeerRequest;
 use self::handler_budget::HandlerBudget;
 use self::heartbeat_replies::HeartbeatReplies;
@@ -431,12 +433,11 @@ impl Inner {
         lane: TrafficClass,
         message: &mut peer::Message,
         envelope: Option<&control::Envelope>,
-        deadline: Instant,
+        deadline: Deadline<'_>,
     ) -> Result<(), NotSent> {
         loop {
             if let Some(Content::Ask(ask)) = &mut message.content {
-                let left = deadline.since(clock::now()).as_millis() as u64;
-                ask.within_ms = left.max(1);
+                ask.within_ms = (deadline.left().as_millis() as u64).max(1);
             }
             let (lane, sent) = if let Some((head, frame)) = wire::encode_frame(message) {
                 let lane = wire::lane_by_length(lane, head.len() + frame.len());

@@ -7,7 +7,8 @@
 //! * a slow disk makes requests wait here, where they take no memory of the peer, and a canceled
 //!   request is never sent;
 //! * a busy peer is not mistaken for a dead one: a request times out only if no earlier request
-//!   was answered in the meantime. Later ones do not count, so a lost message still times out.
+//!   was answered in the meantime. Later ones do not count, so a lost message still times out;
+//! * neither is a slow link: the time in which it is busy does not count.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -16,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use minikv_base::env::clock::{self, Elapsed, Instant};
+use minikv_base::env::transit::{self, Transit};
 use minikv_base::ids::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -58,8 +60,11 @@ struct Window {
     bytes: Semaphore,
     next_ticket: AtomicU64,
     /// Tickets and when they were answered, ascending by both.
-    answers: Mutex<VecDeque<(u64, Instant)>>,
+    answers: Mutex<VecDeque<(u64, Moment)>>,
 }
+
+/// A time, and the link's reading at that time.
+type Moment = (Instant, Transit);
 
 impl Windows {
     /// Runs `exchange` once the window has space for it. The caller must keep polling, because a
@@ -68,6 +73,7 @@ impl Windows {
         &self,
         (to, transfer): (NodeId, Transfer),
         timeout: Duration,
+        transit: impl Fn() -> Transit,
         exchange: impl Future<Output = T>,
     ) -> Result<T, Elapsed> {
         let size = transfer.resource.window_bytes();
@@ -80,16 +86,17 @@ impl Windows {
                 .acquire_many(transfer.bytes.min(size) as u32)
                 .await;
             let answer = exchange.await;
-            window.note_answer(ticket);
+            window.note_answer(ticket, transit());
             answer
         });
-        let mut since = clock::now();
+        let (mut since, mut at_start) = (clock::now(), transit());
         loop {
-            if let Ok(answer) = clock::timeout_at(since + timeout, &mut answered).await {
+            let delay = || transit().delay_since(at_start);
+            if let Ok(answer) = transit::timeout_at(since + timeout, delay, &mut answered).await {
                 return Ok(answer);
             }
             let progress = window.last_answer_before(ticket);
-            since = progress.filter(|at| *at > since).ok_or(Elapsed)?;
+            (since, at_start) = progress.filter(|(at, _)| *at > since).ok_or(Elapsed)?;
         }
     }
 
@@ -107,16 +114,16 @@ impl Windows {
 }
 
 impl Window {
-    fn note_answer(&self, ticket: u64) {
+    fn note_answer(&self, ticket: u64, transit: Transit) {
         let mut answers = self.answers.lock();
         while answers.pop_back_if(|(later, _)| *later > ticket).is_some() {}
         if answers.len() == REMEMBERED_ANSWERS {
             answers.pop_front();
         }
-        answers.push_back((ticket, clock::now()));
+        answers.push_back((ticket, (clock::now(), transit)));
     }
 
-    fn last_answer_before(&self, ticket: u64) -> Option<Instant> {
+    fn last_answer_before(&self, ticket: u64) -> Option<Moment> {
         let answers = self.answers.lock();
         let earlier = answers.partition_point(|(other, _)| *other < ticket);
         Some(answers[earlier.checked_sub(1)?].1)
@@ -150,7 +157,8 @@ mod tests {
                 in_flight.fetch_sub(1, Ordering::Relaxed);
                 before + 1
             };
-            let reads = (0..100).map(|_| windows.run(read(1), TIMEOUT, exchange()));
+            let reads =
+                (0..100).map(|_| windows.run(read(1), TIMEOUT, Transit::default, exchange()));
             let reads: Result<Vec<_>, _> = join_all(reads).await.into_iter().collect();
             assert_eq!(reads.map(|all| all.into_iter().max()), Ok(Some(4)));
         });
@@ -161,12 +169,19 @@ mod tests {
         minikv_sim::run(1, async {
             let (windows, began) = (Windows::default(), clock::now());
             let lost = async {
-                let lost = windows.run(read(1), TIMEOUT, pending::<()>()).await;
+                let lost = windows
+                    .run(read(1), TIMEOUT, Transit::default, pending::<()>())
+                    .await;
                 (lost, began.elapsed().as_secs())
             };
             let later = async {
                 for _ in 0..20 {
-                    let answer = windows.run(read(1), TIMEOUT, clock::sleep(TIMEOUT / 4));
+                    let answer = windows.run(
+                        read(1),
+                        TIMEOUT,
+                        Transit::default,
+                        clock::sleep(TIMEOUT / 4),
+                    );
                     assert_eq!(answer.await, Ok(()));
                 }
             };
@@ -178,8 +193,11 @@ mod tests {
     fn hung_drive_fails_its_whole_queue_in_time_and_delays_no_other_drive() {
         minikv_sim::run(1, async {
             let (windows, began) = (Windows::default(), clock::now());
-            let hung = (0..100).map(|_| windows.run(read(1), TIMEOUT, pending::<()>()));
-            let other = windows.run(read(2), TIMEOUT, async { began.elapsed().as_secs() });
+            let hung =
+                (0..100).map(|_| windows.run(read(1), TIMEOUT, Transit::default, pending::<()>()));
+            let other = windows.run(read(2), TIMEOUT, Transit::default, async {
+                began.elapsed().as_secs()
+            });
             let (hung, other) = join(join_all(hung), other).await;
             assert!(hung.iter().all(Result::is_err));
             assert_eq!((other, began.elapsed().as_secs()), (Ok(0), 2));

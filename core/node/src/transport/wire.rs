@@ -59,6 +59,16 @@ impl Request {
         }
     }
 
+    /// The lane whose traffic extends the timeout. Requests without data keep a fixed one, because they
+    /// are cheap to repeat, and some compare clocks or must arrive in time.
+    pub(super) fn delayed_by(&self) -> TrafficClass {
+        match (self, self.lane()) {
+            (Request::Peer(ask::What::Append(_) | ask::What::Propose(_)), lane)
+            | (_, lane @ TrafficClass::Bulk) => lane,
+            _ => TrafficClass::Urgent,
+        }
+    }
+
     /// Whether the handler can be canceled at any point.
     pub(super) fn is_read_only(&self) -> bool {
         match self {
