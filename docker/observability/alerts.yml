@@ -87,6 +87,20 @@ groups:
         annotations:
           summary: "Some or all data is unavailable"
           description: "Run `minikv status` to see why."
+      - alert: MinikvNodeLagging
+        expr: max by (job) (minikv_store_nodes_lagging) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Nodes that have not caught up: {{ $value }}"
+          description: "Writes may fail if another node stops. `minikv status` names them; check their disks and network links."
+      - alert: MinikvSlowDisk
+        expr: max by (job) (minikv_store_slow_disks) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Disks that are slow: {{ $value }}"
+          description: "They delay writes, and may be failing. `minikv status` names them."
       - alert: MinikvNeedsAttention
         expr: max by (job) (minikv_store_healthy) == 0
         for: 1h

@@ -124,6 +124,13 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/cluster/src/raft/transfer.rs", "asked.elapsed() > self.attempt_timeout()", "false"),
     bug("full-leader-stays", "a leader with a full disk keeps leading once its transfer has expired", Unit("node", "raft_tests::full_leader_retries_the_transfer_after_it_is_elected_again"))
         .edit("core/cluster/src/leader/leadership_transfer.rs", "failed.elapsed() < ASK_AGAIN_AFTER", "true"),
+    // Slow links
+    bug("timeout-runs-in-transit", "a request times out while the link is still carrying it", Unit("node", "slow_link_tests::returning_node_receives_its_backlog_once"))
+        .edit("core/node/src/transport/deadline.rs", "transit.delay_since(self.at_start)", "Duration::ZERO"),
+    bug("transfer-times-out-in-transit", "a frame times out while the link is still carrying it", Unit("node", "slow_link_tests::concurrent_uploads_succeed_and_send_each_frame_once"))
+        .edit("core/node/src/transport/window.rs", "transit().delay_since(at_start)", "Duration::ZERO"),
+    bug("lagging-replica-counts", "a replica that is far behind counts toward the tolerance", Unit("node", "slow_link_tests::replica_counts_toward_the_tolerance_only_once_it_has_caught_up"))
+        .edit("core/node/src/cluster/tolerance.rs", "self.lag.contains_key(&(group.id, *node))", "false"),
     // Lost files
     bug("lost-segment-not-noticed", "a member that lost its newest meta segment votes", Integration("lost_files::cluster::lost_meta_segment_cannot_elect_a_leader_that_lacks_writes")),
     bug("new-segment-not-in-manifest", "the manifest keeps naming the segment that the start found", Integration("lost_files::single_node::lost_meta_segment_can_be_restored")),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use minikv_base::ids::NodeId;
-use minikv_proto::control::{Condition, ReadCondition, request, response};
+use minikv_proto::control::{Condition, DriveLatency, ReadCondition, request, response};
 use minikv_storage::log::packed_len;
 
 use crate::Node;
@@ -27,7 +27,16 @@ impl Node {
             .free
             .saturating_add(reclaimable_bytes)
             .saturating_sub(space.soft_mark);
+        let micros = |time: Duration| (time.as_micros() as u64).max(1);
+        let drives = self.router.drives.online().into_iter().filter_map(|drive| {
+            Some(DriveLatency {
+                path: drive.path().display().to_string(),
+                fsync_us: micros(drive.median_fsync()?),
+            })
+        });
         Condition {
+            fsync_us: self.log.median_fsync().map_or(0, micros),
+            drives: drives.collect(),
             reserved_bytes: space.soft_mark + fillable / self.segment_len() * UNUSED_END,
             reclaimable_bytes,
             device: self.drives.data_dir_device().unwrap_or(0),

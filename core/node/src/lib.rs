@@ -85,6 +85,8 @@ mod sim_tests;
 #[cfg(test)]
 mod sleep_tests;
 #[cfg(test)]
+mod slow_link_tests;
+#[cfg(test)]
 mod snapshot_resume_tests;
 #[cfg(test)]
 mod spare_stage_tests;
@@ -117,8 +119,9 @@ pub use background::ScrubCounts;
 pub use boot::identity::{StoredNode, stored_node, stored_version};
 pub use boot::new_directory;
 pub use cluster::{
-    ClusterError, ClusterNode, DiskOverview, GroupOverview, Handover, Move, NodeOverview, Overview,
-    Rebalance, RecoveredGroup, RecoveryPlan, RecoveryRefused, UnreadableObjects, VersionStatus,
+    CheckedOverview, ClusterError, ClusterNode, DiskOverview, GroupOverview, Handover, Move,
+    NodeOverview, Overview, Rebalance, RecoveredGroup, RecoveryPlan, RecoveryRefused,
+    UnreadableObjects, VersionStatus,
 };
 pub use consistency_check::{GroupSessions, ReferenceCache};
 pub use gateways::{Gateway, GatewayTokens};

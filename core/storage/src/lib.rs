@@ -9,5 +9,6 @@ pub mod erasure;
 pub mod log;
 pub mod mirror;
 pub mod mirrored_file;
+mod recent_fsyncs;
 
 pub use minikv_base::buffers;

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::{HeaderName, HeaderValue, StatusCode, Uri};
 use minikv_node::Node;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -34,7 +35,7 @@ pub fn cluster_tag(cluster: u128) -> HeaderValue {
 pub struct Probes {
     node: Arc<Node>,
     stopping: Arc<AtomicBool>,
-    holds_rollout: Arc<AtomicBool>,
+    rollout_waits_for: Arc<Mutex<Option<&'static str>>>,
     /// The number of `initial-nodes`.
     #[doc(hidden)]
     pub initial_nodes: usize,
@@ -59,7 +60,7 @@ impl Probes {
         Probes {
             node,
             stopping: Arc::default(),
-            holds_rollout: Arc::default(),
+            rollout_waits_for: Arc::default(),
             initial_nodes: 0,
         }
     }
@@ -73,10 +74,10 @@ impl Probes {
         self.stopping.store(true, Ordering::Release);
     }
 
-    /// Sets whether `/readyz?rollout` fails although the node serves requests.
+    /// Sets why `/readyz?rollout` fails although the node serves requests. `None`: it does not.
     #[doc(hidden)]
-    pub fn hold_rollout(&self, holds: bool) {
-        self.holds_rollout.store(holds, Ordering::Release);
+    pub fn hold_rollout(&self, why: Option<&'static str>) {
+        *self.rollout_waits_for.lock() = why;
     }
 
     pub fn is_stopping(&self) -> bool {
@@ -105,9 +106,10 @@ impl Probes {
     /// does.
     pub fn ready(&self, uri: &Uri) -> (StatusCode, String) {
         let mut checks = self.checks();
-        if self.holds_rollout.load(Ordering::Acquire) && has_parameter(uri, "rollout") {
-            let why = "waiting until the data has three replicas".to_owned();
-            checks.push(check("rollout", Err(why)));
+        if has_parameter(uri, "rollout")
+            && let Some(why) = *self.rollout_waits_for.lock()
+        {
+            checks.push(check("rollout", Err(why.to_owned())));
         }
         let status = if is_ready(&checks) {
             StatusCode::OK

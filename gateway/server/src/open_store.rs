@@ -97,19 +97,25 @@ impl<'a> OpenStore<'a> {
         if let Some(dir) = self.files() {
             removed::record_pod(self.config(), dir);
         }
-        self.probes.hold_rollout(self.takes_part_in_rollouts());
+        self.probes
+            .hold_rollout(self.is_cluster_node().then_some(rollout::CATCHING_UP));
         Ok(Some((sockets, root)))
     }
 
-    fn takes_part_in_rollouts(&self) -> bool {
-        self.cluster.is_some() && self.config().initial_nodes.len() >= rollout::MIN_REPLICAS
+    fn is_cluster_node(&self) -> bool {
+        self.cluster
+            .as_ref()
+            .is_some_and(|cluster| !cluster.is_gateway())
     }
 
     /// Keeps the probes current, and resolves once the node can no longer serve requests.
     pub async fn supervise(&self) -> ServeError {
         let probes = pin!(async {
-            if self.takes_part_in_rollouts() {
-                rollout::hold_until_replicated(&self.probes).await;
+            if self.is_cluster_node() {
+                if self.config().initial_nodes.len() >= rollout::MIN_REPLICAS {
+                    rollout::hold_until_replicated(&self.probes).await;
+                }
+                rollout::hold_until_caught_up(&self.probes).await;
             }
             pending().await
         });

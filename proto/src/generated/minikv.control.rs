@@ -192,7 +192,7 @@ pub struct Time {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadCondition {}
 /// What the summary of the store needs from a node, beyond its `peer.NodeReport`.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Condition {
     /// The free space below which its data directory rejects uploads.
     #[prost(uint64, tag = "1")]
@@ -209,4 +209,17 @@ pub struct Condition {
     pub failing_jobs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "6")]
     pub unreadable_lifecycles: u64,
+    /// The median duration of its data directory's recent fsyncs. 0: unknown.
+    #[prost(uint64, tag = "7")]
+    pub fsync_us: u64,
+    /// The same for each online drive for which it is known.
+    #[prost(message, repeated, tag = "8")]
+    pub drives: ::prost::alloc::vec::Vec<DriveLatency>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DriveLatency {
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub fsync_us: u64,
 }

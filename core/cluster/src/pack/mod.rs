@@ -136,6 +136,14 @@ impl Drives {
         ids
     }
 
+    /// This node's drives that are online.
+    #[doc(hidden)]
+    pub fn online(&self) -> Vec<Arc<Drive>> {
+        let mut drives = self.local.read().clone();
+        drives.retain(|drive| drive.online_id().is_some());
+        drives
+    }
+
     /// The drive, if it is online here. A drive that group 0 assigns to another node is not used,
     /// because it may be a clone.
     pub fn local(&self, id: DriveId) -> Option<Arc<Drive>> {

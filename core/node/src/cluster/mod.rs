@@ -10,6 +10,7 @@
 //!   majority            whether a majority is reachable
 //!   drain_and_remove    operator commands: list, drain, remove, upgrade
 //!   overview            the actual state of all nodes and groups;  report: what each node contributes to it
+//!   lag                 which replicas have not caught up
 //!   tolerance           how many more failures the replicas survive
 //!   lost_majority       plans how the survivors continue without the lost nodes;  recover: executes the plan
 //!   unreadable          counts the packed objects that the survivors cannot read
@@ -28,6 +29,7 @@ mod host_error;
 pub(crate) mod hosted_file;
 pub(crate) mod hosting;
 pub(crate) mod joining;
+mod lag;
 pub(crate) mod leader_balance;
 mod lost_majority;
 pub(crate) mod majority;
@@ -43,6 +45,7 @@ pub(crate) mod upgrade;
 
 pub use drain_and_remove::{ClusterError, ClusterNode};
 pub(crate) use host_error::HostError;
+pub use lag::CheckedOverview;
 pub use lost_majority::{RecoveredGroup, RecoveryPlan, RecoveryRefused};
 pub use overview::{DiskOverview, GroupOverview, NodeOverview, Overview};
 pub use rebalance::{Handover, Move, Rebalance};

@@ -37,7 +37,7 @@ use crate::Node;
 const LAST_CHANCE: Duration = Duration::from_millis(500);
 
 /// The response of each node, by node ID.
-type Responses = BTreeMap<u64, Response>;
+pub(super) type Responses = BTreeMap<u64, Response>;
 
 #[derive(Clone, Debug)]
 pub struct Overview {
@@ -103,6 +103,12 @@ impl Node {
     /// Builds an overview of the cluster. Fails only if this node has neither a majority nor a copy
     /// of the directory.
     pub fn overview(&self) -> BoxFuture<'_, Result<Overview, KvError>> {
+        Box::pin(async move { Ok(self.overview_and_responses().await?.0) })
+    }
+
+    pub(super) fn overview_and_responses(
+        &self,
+    ) -> BoxFuture<'_, Result<(Overview, Responses), KvError>> {
         Box::pin(async move {
             let cached = self.router.cluster_cache.known();
             let mut responses = Responses::new();
@@ -120,12 +126,13 @@ impl Node {
             let nodes = ClusterNode::all(&known).into_iter();
             let nodes =
                 nodes.map(|node| summarize_node(node, &groups, &responses).with_policy(&policy));
-            Ok(Overview {
+            let overview = Overview {
                 quorum: version.is_some(),
                 version: VersionStatus::of(&self.host, version.as_ref()),
                 nodes: nodes.collect(),
                 groups,
-            })
+            };
+            Ok((overview, responses))
         })
     }
 

@@ -11,7 +11,8 @@ use minikv_drives::ErasureOverview;
 use minikv_proto::row::MemberRole;
 use minikv_state::packs::tolerance::survivable;
 
-use super::overview::{GroupOverview, Overview};
+use super::lag::CheckedOverview;
+use super::overview::GroupOverview;
 use crate::Node;
 
 impl Node {
@@ -22,27 +23,27 @@ impl Node {
             if self.host.peers.is_none() {
                 return self.drives.overview().await;
             }
-            let (mut erasure, cluster) = try_join(self.drives.overview(), self.overview()).await?;
+            let (mut erasure, cluster) =
+                try_join(self.drives.overview(), self.checked_overview()).await?;
             erasure.limit_to_replicas(cluster.node_tolerance());
             Ok(erasure)
         })
     }
 }
 
-#[doc(hidden)]
-impl Overview {
+impl CheckedOverview {
     /// How many more nodes the replicas can lose.
     pub fn node_tolerance(&self) -> u32 {
-        let up = self.working_nodes();
-        let spare = self.groups.iter().map(|group| spare_nodes(group, &up));
+        let groups = self.overview.groups.iter();
+        let spare = groups.map(|group| spare_nodes(group, &self.working_nodes(group)));
         spare.min().unwrap_or(0) as u32
     }
 
     /// How many more zones the replicas can lose.
     pub fn zone_tolerance(&self) -> u32 {
-        let up = self.working_nodes();
-        let spare = self.groups.iter().map(|group| {
-            let nodes = self.nodes.iter().map(|node| &node.planned);
+        let spare = self.overview.groups.iter().map(|group| {
+            let up = self.working_nodes(group);
+            let nodes = self.overview.nodes.iter().map(|node| &node.planned);
             let members =
                 nodes.filter(|node| group.members.contains_key(&node.id) && up.contains(&node.id));
             survivable(members.map(|node| &node.zone), spare_nodes(group, &up))
@@ -50,12 +51,13 @@ impl Overview {
         spare.min().unwrap_or(0) as u32
     }
 
-    fn working_nodes(&self) -> Vec<u64> {
-        let up = self
-            .nodes
-            .iter()
-            .filter(|node| node.down.is_none() && !node.disk.is_some_and(|disk| disk.stalled));
-        up.map(|node| node.planned.id).collect()
+    fn working_nodes(&self, group: &GroupOverview) -> Vec<u64> {
+        let nodes = self.overview.nodes.iter();
+        let up =
+            nodes.filter(|node| node.down.is_none() && !node.disk.is_some_and(|disk| disk.stalled));
+        let up = up.map(|node| node.planned.id);
+        up.filter(|node| !self.lag.contains_key(&(group.id, *node)))
+            .collect()
     }
 }
 

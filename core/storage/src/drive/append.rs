@@ -406,7 +406,9 @@ impl DriveState {
             file.set_len(end).map_err(failed)?;
             self.note_freed(unused);
         }
+        let began = clock::now();
         file.sync_data().await.map_err(failed)?;
+        self.fsyncs.note(began.elapsed());
         // The disk may have been unmounted or wiped in the meantime.
         self.probe()?;
         if file.is_deleted() {

@@ -29,6 +29,7 @@ use super::queue::IoQueue;
 use super::read::OpenFiles;
 use super::write::Uploads;
 use super::{DriveError, FragmentName};
+use crate::recent_fsyncs::RecentFsyncs;
 
 const READ_THREADS: usize = 4;
 /// Concurrent fsyncs share a commit of the file system's journal.
@@ -87,6 +88,8 @@ pub(super) struct DriveState {
     pub files: OpenFiles,
     pub uploads: Uploads,
     pub appends: Appends,
+    /// The fsyncs that complete a fragment or an upload.
+    pub fsyncs: RecentFsyncs,
     /// The last file whose verification timed out, and how many times in a row.
     pub stalled: Mutex<Option<(FragmentName, u32)>>,
     lock: Mutex<Option<Box<dyn DirLock>>>,
@@ -117,6 +120,7 @@ impl Drive {
                 files: OpenFiles::default(),
                 uploads: Uploads::default(),
                 appends: Appends::default(),
+                fsyncs: RecentFsyncs::default(),
                 stalled: Mutex::default(),
                 lock: Mutex::default(),
                 suspects: Mutex::default(),
@@ -133,6 +137,12 @@ impl Drive {
 
     pub fn health(&self) -> DriveHealth {
         self.state.health.lock().clone()
+    }
+
+    /// The median fsync latency. `None`: there were too few recently.
+    #[doc(hidden)]
+    pub fn median_fsync(&self) -> Option<Duration> {
+        self.state.fsyncs.median()
     }
 
     /// The drive's ID, while it is online.
@@ -185,6 +195,7 @@ impl Drive {
             // A replacement at the same path does not inherit the errors of the failed drive.
             if health.id.replace(id).is_some_and(|previous| previous != id) {
                 health.errors = 0;
+                self.state.fsyncs.clear();
             }
         }
         let was_offline = self.online_id().is_none();

@@ -350,9 +350,11 @@ impl DriveState {
         if end == piece.file_len {
             file.end_appends();
             file.set_len(end).map_err(failed)?;
+            let began = clock::now();
             let synced =
                 minikv_base::planted!("fragment-not-fsynced", Ok(()), file.sync_data().await);
             synced.map_err(failed)?;
+            self.fsyncs.note(began.elapsed());
             if file.is_deleted() {
                 // The upload was given up while it hung. Its name may belong to a later one by now.
                 self.probe()?;

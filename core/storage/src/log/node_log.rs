@@ -408,6 +408,12 @@ impl Log {
         times.usual(clock::now())
     }
 
+    /// The median fsync latency of entries and votes. `None`: there were too few recently.
+    #[doc(hidden)]
+    pub fn median_fsync(&self) -> Option<Duration> {
+        self.shared.stream(Stream::Meta).recent_fsyncs.median()
+    }
+
     /// Whether a write or an fsync has failed: see `LogError::Failed`.
     pub fn has_failed(&self) -> bool {
         self.shared.failure().is_some()

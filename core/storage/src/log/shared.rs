@@ -34,6 +34,7 @@ use super::queue::{Queue, Watermark};
 use super::reserved_space::Ballast;
 use super::segment::{FIRST_BATCH, Segment};
 use super::spare::Spare;
+use crate::recent_fsyncs::RecentFsyncs;
 
 /// One group's log. `cached` counts the cached bytes of all groups.
 pub(super) struct Cell {
@@ -165,6 +166,7 @@ pub(super) struct StreamState {
     holds: Mutex<Holds>,
     pub counters: Counters,
     pub fsync_times: FsyncTimes,
+    pub recent_fsyncs: RecentFsyncs,
     /// Bytes left in the current segment.
     pub left: AtomicU32,
     pub spare: Spare<Segment>,
@@ -187,6 +189,7 @@ impl StreamState {
             holds: Mutex::new(Holds::default()),
             counters: Counters::default(),
             fsync_times: FsyncTimes::new(clock::now()),
+            recent_fsyncs: RecentFsyncs::default(),
             left: AtomicU32::new(0),
             spare: Spare::new(durable_end.segment(), spare),
             suspect: AtomicU32::new(0),
@@ -214,6 +217,7 @@ impl StreamState {
     pub(super) fn synced(&self, took: Duration) {
         self.counters.synced(took);
         self.fsync_times.note(took);
+        self.recent_fsyncs.note(took);
     }
 
     pub(super) fn end_io(&self) {

@@ -15,7 +15,7 @@ const MAX_BUCKETS: usize = 500;
 /// A metric's name, its description, and how to get its value.
 type Gauge<T> = (&'static str, &'static str, fn(&T) -> Option<u64>);
 
-const OF_STORE: [Gauge<StoreSummary>; 17] = [
+const OF_STORE: [Gauge<StoreSummary>; 19] = [
     (
         "store_healthy",
         "1 if minikv status reports no problem",
@@ -35,6 +35,16 @@ const OF_STORE: [Gauge<StoreSummary>; 17] = [
         "store_nodes_down",
         "Nodes that did not respond within 2 seconds, or never joined",
         |store| Some(store.health.nodes_down as u64),
+    ),
+    (
+        "store_nodes_lagging",
+        "Nodes that are online, but have a replica that is more than 2 seconds behind",
+        |store| Some(store.health.nodes_lagging as u64),
+    ),
+    (
+        "store_slow_disks",
+        "Data directories and drives whose fsyncs are slow",
+        |store| Some(store.health.slow_disks as u64),
     ),
     ("store_usable_bytes", "Used plus free bytes", |store| {
         store.space.usable_bytes

@@ -142,7 +142,7 @@ spec:
             httpGet: { path: /livez, port: http, scheme: {{ include "minikv.scheme" . | upper }} }
             timeoutSeconds: 5
           readinessProbe:
-            # `rollout` lets pod 0 be updated at the right time when the store grows from one pod.
+            # `rollout` holds an update until this pod has caught up, or until a store that grows from one pod is replicated.
             httpGet: { path: "/readyz?rollout", port: http, scheme: {{ include "minikv.scheme" . | upper }} }
             periodSeconds: 5
             timeoutSeconds: 5

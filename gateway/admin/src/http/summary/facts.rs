@@ -34,6 +34,8 @@ pub(super) struct StoreFacts {
     pub initial_nodes: usize,
     /// How many more nodes, and zones, the replicas can lose.
     pub replica_tolerance: (u32, u32),
+    /// The entries that each replica lacks if it is behind, by group and node.
+    pub lag: BTreeMap<(u16, u64), u64>,
     pub conditions: BTreeMap<u64, Condition>,
     /// Those of this server.
     pub checks: Vec<Check>,
@@ -83,9 +85,10 @@ impl StoreFacts {
     ) -> BoxFuture<'_, Result<StoreFacts, KvError>> {
         Box::pin(async move {
             let node = state.probes.node();
-            let overview = node.overview().shared();
+            let overview = node.checked_overview().shared();
             let deadline = overview.clone().then(|overview| {
                 let has_quorum = overview
+                    .map(|checked| checked.overview)
                     .is_ok_and(|all| all.quorum && all.groups.iter().all(|group| group.quorum));
                 tokio::time::sleep(if has_quorum {
                     WAIT
@@ -122,7 +125,8 @@ impl StoreFacts {
             Ok(StoreFacts {
                 now_ms: state.operations.now_ms(),
                 replica_tolerance: (overview.node_tolerance(), overview.zone_tolerance()),
-                cluster: ClusterStatus::of(node, &[], overview),
+                cluster: ClusterStatus::of(node, &[], overview.overview),
+                lag: overview.lag,
                 initial_nodes: state.probes.initial_nodes,
                 projection: erasure
                     .as_ref()

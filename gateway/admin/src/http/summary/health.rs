@@ -13,6 +13,7 @@ use minikv_service::outbound::progress::DeliveryStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::slow::SlowParts;
 use super::{SpaceSummary, StoreFacts};
 use crate::http::cluster::clock_error;
 use crate::http::cluster_status::NodeLine;
@@ -41,6 +42,12 @@ pub struct HealthSummary {
     /// Both counts include the `initial-nodes` that have never joined.
     pub nodes: usize,
     pub nodes_down: usize,
+    /// Nodes that are online, but have a replica that is more than two seconds behind.
+    #[serde(default)]
+    pub nodes_lagging: usize,
+    /// Data directories and drives whose fsyncs are slow.
+    #[serde(default)]
+    pub slow_disks: usize,
     /// Errors come first.
     pub problems: Vec<StoreProblem>,
 }
@@ -77,6 +84,8 @@ impl HealthSummary {
                 list.offline_node(node, &effects)
             }
         }
+        let slow = SlowParts::new(facts);
+        list.slow_parts(&slow);
         list.conditions();
         list.this_server();
         list.space(space);
@@ -103,6 +112,8 @@ impl HealthSummary {
             state,
             nodes,
             nodes_down,
+            nodes_lagging: slow.lagging.len(),
+            slow_disks: slow.disks.len() + slow.drives.len(),
             problems,
         }
     }
@@ -299,6 +310,27 @@ impl ProblemList<'_> {
                 format!("less than {LOW_FREE_PERCENT}% of the disk of {name} is free"),
                 FREE_SPACE,
             );
+        }
+    }
+
+    fn slow_parts(&mut self, slow: &SlowParts) {
+        for (node, (entries, groups)) in &slow.lagging {
+            let (name, groups) = (self.name(*node), counted(*groups, "group"));
+            let noun = if *entries == 1 { "entry" } else { "entries" };
+            let what = format!("{name} is {entries} log {noun} behind in {groups}");
+            let fix = "stop no other node until it has caught up; if it stays behind, check its disk and its network link";
+            self.add("cluster", Error, what, fix);
+        }
+        let fix = "check the disk, the kernel log, and what else uses the disk";
+        let takes = |us: u64| format!("is slow: an fsync takes {} ms", us / 1000);
+        for (node, us) in &slow.disks {
+            let what = format!("the disk of {} {}", self.name(*node), takes(*us));
+            self.add("cluster", Warning, what, fix);
+        }
+        for (node, drive) in &slow.drives {
+            let (path, name) = (&drive.path, self.name(*node));
+            let what = format!("drive {path} of {name} {}", takes(drive.fsync_us));
+            self.add("drives", Warning, what, fix);
         }
     }
 

@@ -12,6 +12,7 @@
 mod facts;
 mod health;
 mod recent;
+mod slow;
 mod space;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 
 use minikv_model::object::dates::rfc3339;
 use minikv_node::drives::ErasureOverview;
-use minikv_proto::control::Condition;
+use minikv_proto::control::{Condition, DriveLatency};
 use minikv_service::outbound::dropped::DroppedEvents;
 use serde_json::json;
 
@@ -33,6 +33,7 @@ fn store(spaces: &[u64], groups: &[&[u64]]) -> StoreFacts {
         cluster: serde_json::from_value(cluster).unwrap(),
         initial_nodes: 0,
         replica_tolerance: (spare, spare),
+        lag: Default::default(),
         conditions: (1..=spaces.len() as u64)
             .map(|id| (id, condition.clone()))
             .collect(),
@@ -197,4 +198,66 @@ fn refusal_of_this_server_is_reported_even_without_a_quorum() {
     assert_eq!(problems(&facts), ["some Raft groups have no quorum"]);
     facts.is_refused = true;
     assert!(problems(&facts)[1].starts_with("this server is not ready"));
+}
+
+#[test]
+fn node_that_is_behind_is_named_once() {
+    let mut facts = store(&[900; 3], &[&[1, 2, 3], &[1, 2, 3]]);
+    facts.lag = [((1, 3), 600), ((2, 3), 43)].into();
+    assert_eq!(
+        problems(&facts),
+        ["node 3 is 643 log entries behind in 2 groups"]
+    );
+    let health = StoreSummary::new(&facts).health;
+    assert_eq!(
+        (health.state, health.nodes_lagging),
+        (HealthState::Degraded, 1)
+    );
+
+    facts.lag = [((1, 3), 600)].into();
+    facts.cluster.groups[0]
+        .trouble
+        .insert(3, "starting".to_owned());
+    assert_eq!(
+        problems(&facts),
+        ["node 3 does not serve 1 group: starting"]
+    );
+}
+
+#[test]
+fn disk_is_slow_if_it_stands_out_or_is_too_slow_for_any_cluster() {
+    let with = |ms: &[u64]| {
+        let mut facts = store(&[900; 3], &[&[1, 2, 3]]);
+        for (condition, ms) in facts.conditions.values_mut().zip(ms) {
+            condition.fsync_us = ms * 1000;
+        }
+        problems(&facts)
+    };
+    assert_eq!(
+        with(&[2, 3, 240]),
+        ["the disk of node 3 is slow: an fsync takes 240 ms"]
+    );
+    for modest in [&[1, 1, 40][..], &[120, 150, 240], &[240]] {
+        assert_eq!(with(modest), [""; 0], "{modest:?}");
+    }
+    assert_eq!(with(&[600, 600, 600]).len(), 3);
+}
+
+#[test]
+fn drive_is_slow_if_it_stands_out() {
+    let with = |ms: [u64; 3]| {
+        let mut facts = store(&[900], &[&[1]]);
+        let drives = (1..).zip(ms).map(|(number, ms): (u32, _)| DriveLatency {
+            path: format!("/mnt/d{number}"),
+            fsync_us: ms * 1000,
+        });
+        facts.conditions.get_mut(&1).unwrap().drives = drives.collect();
+        (
+            problems(&facts),
+            StoreSummary::new(&facts).health.slow_disks,
+        )
+    };
+    let named = "drive /mnt/d2 of this server is slow: an fsync takes 900 ms";
+    assert_eq!(with([60, 900, 80]), (vec![named.to_owned()], 1));
+    assert_eq!(with([600, 900, 800]), (vec![], 0));
 }
