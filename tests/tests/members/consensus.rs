@@ -6,9 +6,11 @@ use std::time::Duration;
 use minikv_core::env::clock;
 use minikv_core::env::sim::{Delivery, Fault, OpKind, PowerCut, Sim};
 use minikv_core::node::ReplicaStatus;
+use minikv_proto::peer::{self, ask::What, message::Content};
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::raft_events::{RaftEvent, RaftEvents};
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
+use prost::Message;
 
 const GROUP: u16 = 1;
 const ELECTION: Duration = Duration::from_secs(10);
@@ -144,26 +146,36 @@ fn restarted_leader_does_not_campaign_before_its_boot_is_confirmed() {
     });
 }
 
-/// Either survivor may campaign first, so several seeds are tried.
 #[test]
-#[ignore = "slow"]
 fn follower_that_missed_a_write_is_not_elected() {
-    for seed in 1..=4 {
-        Sim::new(seed).run(async move {
-            let world = ThreeNodes::start(seed).await;
-            let key = world.key_in(GROUP, "key");
-            let (leader, [behind, current]) = world.roles(GROUP);
-            world.put(leader, &key, SMALL).await;
-            world.isolate(behind);
-            world.put(leader, &key, SMALL + 1).await;
-            world.nodes.crash(leader, None);
-            world.net.clear_cuts();
-            let is_elected = || world.nodes.leader(GROUP).is_some();
-            world.until("a new leader", ELECTION, is_elected).await;
-            assert_eq!(world.nodes.leader(GROUP), Some(current));
-            assert_eq!(world.get(behind, &key).await, content(SMALL + 1));
+    Sim::new(1).run(async {
+        let world = ThreeNodes::start(1).await;
+        let key = world.key_in(GROUP, "key");
+        let (leader, [behind, current]) = world.roles(GROUP);
+        world.put(leader, &key, SMALL).await;
+        world.isolate(behind);
+        world.put(leader, &key, SMALL + 1).await;
+        world.nodes.crash(leader, None);
+        // At first, only the follower that is behind can campaign.
+        world.net.tap(move |sent| {
+            let message = peer::Message::decode(sent.message.clone()).unwrap();
+            match message.content {
+                Some(Content::Ask(peer::Ask {
+                    what: Some(What::PreVote(_) | What::Vote(_)),
+                    ..
+                })) if sent.from == current => Delivery::Held,
+                _ => Delivery::Normal,
+            }
         });
-    }
+        world.net.clear_cuts();
+        clock::sleep(ELECTION).await;
+        assert_eq!(world.nodes.leader(GROUP), None);
+        world.net.tap(|_| Delivery::Normal);
+        let is_elected = || world.nodes.leader(GROUP).is_some();
+        world.until("a new leader", ELECTION, is_elected).await;
+        assert_eq!(world.nodes.leader(GROUP), Some(current));
+        assert_eq!(world.get(behind, &key).await, content(SMALL + 1));
+    });
 }
 
 /// The other two commit the entry without it.
