@@ -173,6 +173,9 @@ step_accidents_standby() { accident_tests --full --jobs 3 standby:; }
 step accidents-tables full 30 simulator
 step_accidents_tables() { accident_tests --full --jobs 1 cost_of_large_tables:; }
 
+step distance full 30 release
+step_distance() { with_clients python -m distance.run "$minikv"; }
+
 step operation-costs full 30 simulator
 step_operation_costs() { with_clients bench/run.sh operations "$release/minikv"; }
 

@@ -44,7 +44,8 @@ step_lint() {
   shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh bench/*.sh \
     compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
-  PYTHONPATH='' with_clients mypy --cache-dir /dev/null --strict bench/{,shared/}*.py compat-tests/helm \
+  # Without distance/__init__.py, which would have the same module name as bench/distance.py.
+  PYTHONPATH='' with_clients mypy --cache-dir /dev/null --strict bench/{,shared/}*.py compat-tests/helm compat-tests/distance/[!_]*.py \
     compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} compat-tests/storage/snapshots_in_backups.py \
     compat-tests/clients/{,tensorstore/}*.py compat-tests/replication/*.py compat-tests/migration/{object_history,source_changes}.py
   with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py

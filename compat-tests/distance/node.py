@@ -1,0 +1,75 @@
+"""A minikv server on one of the hosts, with clients on the same host.
+
+Elsewhere: the process and the command line (`harness`), creating and cleaning up (`lab`).
+"""
+
+import json
+import re
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from harness import Server, until
+
+from .client import Client
+from .network import Host
+
+PORTS = S3_PORT, HTTP_PORT, RPC_PORT = 9000, 9001, 9002
+
+
+class Node(Server):
+    def __init__(self, binary: str, home: Path, host: Host, environment: dict[str, str], options: list[str]) -> None:
+        # Nodes join in the order of their hosts.
+        self.id = host.number + 1
+        super().__init__(home, f"node-{self.id}", iter(PORTS), environment)
+        self.binary, self.host, self.options = binary, host, options
+        self.s3, self.http, self.rpc = (f"{host.address}:{port}" for port in PORTS)
+        self.client, self.admin = Client(host, self.s3), Client(host, self.http, "minikv")
+
+    def launch(self) -> None:
+        self.client.disconnect()
+        self.admin.disconnect()
+        with self.host.entered():
+            self.spawn(self.binary, *self.options)
+
+    def start(self) -> None:
+        self.launch()
+        until(f"{self.name} is ready", self.is_ready, 90, interval=0.1)
+
+    def is_ready(self) -> bool:
+        with self.host.entered():
+            return super().is_ready()
+
+    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        with self.host.entered():
+            return super().run(*arguments)
+
+    def invitation(self) -> str:
+        done = self.run("cluster", "token", "--join-only")
+        assert done.returncode == 0, f"minikv cluster token: {done.stderr}"
+        return f"--join={done.stdout.strip()}"
+
+    def summary(self) -> str:
+        """The first paragraph of `minikv status`."""
+        done = self.run("status")
+        return (done.stdout + done.stderr).split("\n\n")[0]
+
+    def summary_names(self, other: "Node") -> bool:
+        return f"node {other.id}" in self.summary().lower()
+
+    def groups(self) -> list[Any]:
+        """Empty if the node cannot report them."""
+        reply = self.admin.request("GET", "/admin/v1/cluster?partial=true")
+        return list(json.loads(reply.body)["groups"]) if reply.ok else []
+
+    def leaders(self) -> list[int | None]:
+        """The ID of each group's leader."""
+        return [group.get("leader") for group in self.groups()]
+
+    def missing_copies(self) -> int:
+        return sum(sum(group.get("missing_copies", {}).values()) for group in self.groups())
+
+    def metric(self, name: str) -> float:
+        """The sum over all labels."""
+        metrics = self.admin.require("GET", "/metrics").body.decode()
+        return sum(map(float, re.findall(rf"^minikv_{name}(?:{{.*}})? (\S+)", metrics, re.MULTILINE)))
