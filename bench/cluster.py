@@ -18,7 +18,7 @@ from pathlib import Path
 
 from compare import PER_OPERATION, Cell, measure
 from harness import responds
-from shared import launcher
+from shared import garage, launcher
 from shared.launcher import (
     RELEASE,
     cpu_seconds,
@@ -77,35 +77,20 @@ def start_minio(binary: str, stack: ExitStack, home: Path) -> Store:
 
 
 def start_garage(binary: str, stack: ExitStack, home: Path, hosts: list[str] = HOSTS) -> Store:
-    def garage(node: int, *arguments: str) -> str:
+    def run(node: int, *arguments: str) -> str:
         command = [binary, "-c", f"{home}/{node}.toml", *arguments]
         return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
 
     secret, pids = secrets.token_hex(32), []
     for node, host in enumerate(hosts):
-        (home / f"{node}.toml").write_text(f"""
-            metadata_dir = "{home}/meta-{node}"
-            data_dir = "{home}/data-{node}"
-            replication_factor = {len(hosts)}
-            rpc_bind_addr = "{host}:3901"
-            rpc_public_addr = "{host}:3901"
-            rpc_secret = "{secret}"
-            s3_api = {{ s3_region = "us-east-1", api_bind_addr = "{host}:3900" }}
-            admin = {{ api_bind_addr = "{host}:3903" }}
-        """)
+        (home / f"{node}.toml").write_text(garage.configuration(home, node, host, len(hosts), secret))
         pids.append(spawn(stack, [binary, "-c", f"{home}/{node}.toml", "server"], home / f"log-{node}"))
     time.sleep(3)
-    for node in range(len(hosts)):
-        name = garage(node, "node", "id", "--quiet")
-        if node > 0:
-            garage(0, "node", "connect", name)
-        garage(0, "layout", "assign", name[:16], f"--zone=zone-{node}", "--capacity=100G")
-    garage(0, "layout", "apply", "--version=1")
+    garage.apply_layout(run, len(hosts))
     for host in hosts:
-        until("Garage is ready", partial(responds, f"http://{host}:3903/health"), 0.5)
-    garage(0, "key", "import", "--yes", ACCESS, SECRET)
-    garage(0, "key", "allow", "--create-bucket", ACCESS)
-    return Store([f"http://{host}:3900" for host in hosts], pids)
+        until("Garage is ready", partial(responds, f"http://{host}:{garage.ADMIN_PORT}/health"), 0.5)
+    garage.add_key(run, ACCESS, SECRET)
+    return Store([f"http://{host}:{garage.S3_PORT}" for host in hosts], pids)
 
 
 def row(name: str, store: Store, seconds: int, settle: float) -> list[str]:
