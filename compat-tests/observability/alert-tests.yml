@@ -27,6 +27,38 @@ tests:
         exp_samples:
           - { labels: '{alertname="MinikvStandbyLagging"}', value: 1 }
           - { labels: '{alertname="MinikvStandbyIncomplete"}', value: 1 }
+  - name: a node lags briefly after a restart, and later stays behind
+    interval: 1m
+    input_series:
+      - { series: 'minikv_store_nodes_lagging{namespace="objects",service="store-minikv-nodes",pod="0"}', values: 1+0x8 0+0x2 1+0x12 0+0x2 }
+      - { series: 'minikv_store_nodes_lagging{namespace="objects",service="store-minikv-nodes",pod="1"}', values: 1+0x8 0+0x2 1+0x12 0+0x2 }
+    alert_rule_test:
+      - { alertname: MinikvNodeLagging, eval_time: 8m, exp_alerts: [] }
+      - { alertname: MinikvNodeLagging, eval_time: 21m, exp_alerts: [] }
+      - alertname: MinikvNodeLagging
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: { severity: warning, namespace: objects, service: store-minikv-nodes }
+            exp_annotations:
+              summary: "Nodes that have not caught up: 1"
+              description: "Writes may fail if another node stops. `minikv status` names them; check their disks and network links."
+      - { alertname: MinikvNodeLagging, eval_time: 25m, exp_alerts: [] }
+  - name: a disk is slow for a while, and later two stay slow
+    interval: 1m
+    input_series:
+      - { series: 'minikv_store_slow_disks{namespace="objects",service="store-minikv-nodes",pod="0"}', values: 1+0x28 0+0x2 2+0x32 0+0x2 }
+      - { series: 'minikv_store_slow_disks{namespace="objects",service="store-minikv-nodes",pod="1"}', values: 1+0x28 0+0x2 2+0x32 0+0x2 }
+    alert_rule_test:
+      - { alertname: MinikvSlowDisk, eval_time: 28m, exp_alerts: [] }
+      - { alertname: MinikvSlowDisk, eval_time: 61m, exp_alerts: [] }
+      - alertname: MinikvSlowDisk
+        eval_time: 62m
+        exp_alerts:
+          - exp_labels: { severity: warning, namespace: objects, service: store-minikv-nodes }
+            exp_annotations:
+              summary: "Disks that are slow: 2"
+              description: "They delay writes, and may be failing. `minikv status` names them."
+      - { alertname: MinikvSlowDisk, eval_time: 65m, exp_alerts: [] }
   - name: no pod has ever run
     promql_expr_test:
       - { expr: *firing, eval_time: 20m, exp_samples: [{ labels: '{alertname="MinikvPodsMissing"}', value: 1 }] }
