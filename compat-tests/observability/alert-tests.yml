@@ -49,16 +49,16 @@ tests:
       - { series: 'minikv_store_slow_disks{namespace="objects",service="store-minikv-nodes",pod="0"}', values: 1+0x28 0+0x2 2+0x32 0+0x2 }
       - { series: 'minikv_store_slow_disks{namespace="objects",service="store-minikv-nodes",pod="1"}', values: 1+0x28 0+0x2 2+0x32 0+0x2 }
     alert_rule_test:
-      - { alertname: MinikvSlowDisk, eval_time: 28m, exp_alerts: [] }
-      - { alertname: MinikvSlowDisk, eval_time: 61m, exp_alerts: [] }
-      - alertname: MinikvSlowDisk
+      - { alertname: MinikvStoreHasSlowDisk, eval_time: 28m, exp_alerts: [] }
+      - { alertname: MinikvStoreHasSlowDisk, eval_time: 61m, exp_alerts: [] }
+      - alertname: MinikvStoreHasSlowDisk
         eval_time: 62m
         exp_alerts:
           - exp_labels: { severity: warning, namespace: objects, service: store-minikv-nodes }
             exp_annotations:
               summary: "Disks that are slow: 2"
               description: "They delay writes, and may be failing. `minikv status` names them."
-      - { alertname: MinikvSlowDisk, eval_time: 65m, exp_alerts: [] }
+      - { alertname: MinikvStoreHasSlowDisk, eval_time: 65m, exp_alerts: [] }
   - name: no pod has ever run
     promql_expr_test:
       - { expr: *firing, eval_time: 20m, exp_samples: [{ labels: '{alertname="MinikvPodsMissing"}', value: 1 }] }

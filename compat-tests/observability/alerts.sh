@@ -18,5 +18,5 @@ trap 'rm -r "$work"' EXIT
 helm template store packaging/helm/minikv --namespace objects --set metrics.serviceMonitor=true,metrics.prometheusRule=true \
   --show-only templates/alerts.yaml | sed '1,/^spec:/d' >"$work/rules.yml"
 cp compat-tests/observability/alert-tests.yml "$work"
-promtool check rules docker/observability/alerts.yml "$work/rules.yml"
+promtool check rules --lint-fatal docker/observability/alerts.yml "$work/rules.yml"
 promtool test rules "$work/alert-tests.yml"

@@ -94,7 +94,7 @@ groups:
         annotations:
           summary: "Nodes that have not caught up: {{ $value }}"
           description: "Writes may fail if another node stops. `minikv status` names them; check their disks and network links."
-      - alert: MinikvSlowDisk
+      - alert: MinikvStoreHasSlowDisk
         expr: max by (job) (minikv_store_slow_disks) > 0
         for: 30m
         labels: { severity: warning }
