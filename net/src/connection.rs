@@ -8,9 +8,9 @@
 //! * a long message is not copied when it is sent: its bytes are handed on as they are;
 //! * a clean shutdown loses nothing: each side finishes what it has started, sends end-of-stream,
 //!   and reads until the peer's end-of-stream;
-//! * if a node is silent on the urgent connection for three ticks after something was sent to it, all
-//!   its connections are closed. An unused connection is pinged only when clocks are compared, so
-//!   that idle traffic stays low in a large cluster.
+//! * if nothing arrives from a node on any connection after something was sent to it, and it does not
+//!   respond to pings, all its connections are closed. An unused connection is pinged only when clocks
+//!   are compared, so that idle traffic stays low in a large cluster.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -41,9 +41,12 @@ use crate::wire::{Frame, Hello, Passed, Ping, Pong, frame::What};
 
 /// Interval between liveness checks.
 const TICK: Duration = clock::LIVENESS_TICK;
-/// A peer that is silent for this many ticks is considered down. The first silent tick sends a
-/// ping.
-const SILENT_TICKS: u32 = 3;
+/// The ticks between two heartbeats of an idle peer. It is pinged only after a longer silence.
+const QUIET_TICKS: u32 = 2;
+/// A peer that is silent for this many ticks is considered down.
+const SILENT_TICKS: u32 = QUIET_TICKS + 2;
+/// A distant peer gets this many round trips more, in which TCP resends lost packets.
+const RESEND_ROUND_TRIPS: u32 = 4;
 /// The same for a gateway, which may only be busy. No node waits for one, and closing its connections
 /// would lose the responses that it has not read yet.
 const GATEWAY_SILENT_TICKS: u32 = 36;
@@ -328,7 +331,7 @@ fn max_silent_ticks(peer: &Peer) -> u32 {
     if NodeId(peer.node).is_gateway() && !peer.is_relayed() {
         GATEWAY_SILENT_TICKS
     } else {
-        SILENT_TICKS
+        SILENT_TICKS + (peer.round_trip() * RESEND_ROUND_TRIPS).div_duration_f32(TICK) as u32
     }
 }
 
@@ -349,19 +352,21 @@ async fn receive_and_watch(
             Either::Right(_) => None,
         };
         let Some(next) = next else {
+            if peer.transit.has_received() {
+                silent = 0;
+            }
             for arriving in peer.transit.check() {
                 connection.send_own(What::Arriving(arriving));
             }
             ticks += 1;
             let is_clock_due = ticks % CLOCK_TICKS == 0;
-            if silent != 1 || is_clock_due || peer.has_sent() {
+            if silent != QUIET_TICKS || is_clock_due || peer.has_sent() {
                 silent += 1;
             }
             if silent > max_silent_ticks(peer) {
                 return End::Silent;
             }
-            // The first tick after a message does not count as silence.
-            if silent > 1 || is_clock_due {
+            if silent > QUIET_TICKS || is_clock_due {
                 connection.ping();
             }
             tick.set(next_tick());

@@ -50,8 +50,8 @@ mod wire {
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -265,23 +265,13 @@ fn tls_of(
     Tls::new(vec![certificate, authority.clone()], key).map_err(NetError::Tls)
 }
 
-impl Net for ClusterNetwork {
-    fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent> {
-        self.send_parts(to, lane, Bytes::new(), message)
-    }
-
-    fn send_parts(
+impl ClusterNetwork {
+    fn enqueue(
         &self,
         to: u64,
         lane: TrafficClass,
-        head: Bytes,
-        tail: Bytes,
+        mut letter: QueuedMessage,
     ) -> Result<(), NotSent> {
-        let mut letter = QueuedMessage {
-            head,
-            tail,
-            between: None,
-        };
         if letter.len() > MAX_MESSAGE {
             return Err(NotSent::TooLong);
         }
@@ -317,6 +307,27 @@ impl Net for ClusterNetwork {
             Err(EnqueueError::Full) => Err(NotSent::Full),
             Err(EnqueueError::Closed(_)) => Err(NotSent::NotConnected),
         }
+    }
+}
+
+impl Net for ClusterNetwork {
+    fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent> {
+        self.enqueue(to, lane, message.into())
+    }
+
+    fn send_while_wanted(
+        &self,
+        to: u64,
+        lane: TrafficClass,
+        (head, tail): (Bytes, Bytes),
+        wanted: Weak<()>,
+    ) -> Result<(), NotSent> {
+        let message = QueuedMessage {
+            head,
+            wanted: Some(wanted),
+            ..tail.into()
+        };
+        self.enqueue(to, lane, message)
     }
 
     fn room(&self, to: u64, lane: TrafficClass) -> BoxFuture<'static, ()> {

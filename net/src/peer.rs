@@ -43,6 +43,8 @@ struct State {
     /// Milliseconds by which the peer's clock is ahead.
     clock_difference: Option<i64>,
     is_clock_apart: bool,
+    /// Of the last two pings, in milliseconds.
+    round_trips: [u64; 2],
     /// The nodes to which the peer is connected. It resends the list on each new connection.
     reaches: Vec<u64>,
 }
@@ -230,8 +232,10 @@ impl Peer {
         let now = clock::wall_ms();
         let middle = asked / 2 + now / 2;
         let difference = theirs as i64 - middle as i64;
-        let is_apart = are_apart(difference, now.saturating_sub(asked));
+        let round_trip = now.saturating_sub(asked);
+        let is_apart = are_apart(difference, round_trip);
         let mut state = self.state.lock();
+        state.round_trips = [round_trip, state.round_trips[0]];
         state.clock_difference = Some(difference);
         let was_apart = std::mem::replace(&mut state.is_clock_apart, is_apart);
         drop(state);
@@ -242,6 +246,12 @@ impl Peer {
                 "the clocks of this node and a peer differ by more than a second; synchronize both with NTP"
             );
         }
+    }
+
+    /// Ignores a single late response, and is at most a second.
+    pub(crate) fn round_trip(&self) -> Duration {
+        let [last, earlier] = self.state.lock().round_trips;
+        Duration::from_millis(last.min(earlier).min(1_000))
     }
 
     pub(crate) fn link(&self) -> PeerLink {

@@ -8,7 +8,8 @@
 //! * a queue without a connection accepts messages only during the first connection attempt. If
 //!   that fails, the queue is emptied, so that no sender waits for an unreachable peer;
 //! * messages are sent in FIFO order, on one connection at a time unless there are extra ones
-//!   (`extra`). Messages handed to a connection are lost with it.
+//!   (`extra`). Messages handed to a connection are lost with it;
+//! * a request that its sender has abandoned is dropped when its turn comes.
 //!
 //! **Two connections.** Both nodes can dial at the same time. The newest connection is used, and
 //! the node with the higher ID closes the one that it dialed. A node dials only if it has no
@@ -17,8 +18,8 @@
 //! noticed yet.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -26,14 +27,14 @@ use tokio::sync::Notify;
 
 use crate::connection::Connection;
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum EnqueueError {
     Full,
     /// There is no connection.
     Closed(QueuedMessage),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct QueuedMessage {
     /// The message is `head`, which is short and may be empty, followed by `tail`.
     pub head: Bytes,
@@ -41,6 +42,8 @@ pub(crate) struct QueuedMessage {
     /// The original sender and final recipient of a relayed message. `None` for a direct message to
     /// the peer.
     pub between: Option<(u64, u64)>,
+    /// See `Net::send_while_wanted`. `None`: the message is always sent.
+    pub wanted: Option<Weak<()>>,
 }
 
 impl From<Bytes> for QueuedMessage {
@@ -49,6 +52,7 @@ impl From<Bytes> for QueuedMessage {
             head: Bytes::new(),
             tail: message,
             between: None,
+            wanted: None,
         }
     }
 }
@@ -56,6 +60,12 @@ impl From<Bytes> for QueuedMessage {
 impl QueuedMessage {
     pub(crate) fn len(&self) -> usize {
         self.head.len() + self.tail.len()
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.wanted
+            .as_ref()
+            .is_some_and(|wanted| wanted.strong_count() == 0)
     }
 }
 
@@ -88,6 +98,16 @@ impl State {
 
     fn has_room(&self, limit: usize) -> bool {
         self.is_closed() || self.bytes < limit
+    }
+
+    fn pop_wanted(&mut self) -> Option<QueuedMessage> {
+        loop {
+            let message = self.waiting.pop_front()?;
+            self.bytes -= message.len();
+            if !message.is_abandoned() {
+                return Some(message);
+            }
+        }
     }
 
     fn clear(&mut self) {
@@ -136,14 +156,16 @@ impl Queue {
         if !is_caller(current) && !state.extra.iter().any(is_caller) {
             return None;
         }
-        let letter = state.waiting.pop_front()?;
-        state.bytes -= letter.len();
+        if state.waiting.is_empty() {
+            return None;
+        }
+        let letter = state.pop_wanted();
         let has_room = state.has_room(self.limit);
         drop(state);
         if has_room {
             self.room.notify_one();
         }
-        Some(letter)
+        letter
     }
 
     /// Resolves when the queue has capacity again or has no connection. Senders are woken one at a
@@ -310,9 +332,28 @@ mod tests {
         let message = || QueuedMessage::from(Bytes::from_static(b"sixsix"));
         for _ in 0..2 {
             assert!(queue.room().now_or_never().is_some());
-            assert_eq!(queue.push(message()), Ok(()));
+            assert!(queue.push(message()).is_ok());
         }
         assert!(queue.room().now_or_never().is_none());
-        assert_eq!(queue.push(message()), Err(EnqueueError::Full));
+        assert!(matches!(queue.push(message()), Err(EnqueueError::Full)));
+    }
+
+    #[test]
+    fn abandoned_message_is_not_sent() {
+        let (queue, request) = (Queue::new(100), Arc::new(()));
+        queue.open();
+        for (text, wanted) in [
+            ("abandoned", Weak::new()),
+            ("wanted", Arc::downgrade(&request)),
+        ] {
+            let message = QueuedMessage {
+                wanted: Some(wanted),
+                ..Bytes::from(text).into()
+            };
+            assert!(queue.push(message).is_ok());
+        }
+        let mut state = queue.state.lock();
+        let sent = state.pop_wanted().map(|message| message.tail);
+        assert_eq!((sent, state.bytes), (Some("wanted".into()), 0));
     }
 }

@@ -214,9 +214,11 @@ async fn message_in_two_parts_arrives_as_one() {
     let (one, two) = Cluster::new().pair().await;
     send(&one, 2, TrafficClass::Bulk, bytes(1)).await;
     received(&two).await;
+    let wanted = Arc::new(());
     let send_parts = |message: &Bytes| {
-        let (head, tail) = (message.slice(..70), message.slice(70..));
-        one.network.send_parts(2, TrafficClass::Bulk, head, tail)
+        let parts = (message.slice(..70), message.slice(70..));
+        one.network
+            .send_while_wanted(2, TrafficClass::Bulk, parts, Arc::downgrade(&wanted))
     };
     for message in [70, 71, 16_384, 16_454, 1 << 20].map(bytes) {
         send_parts(&message).unwrap();

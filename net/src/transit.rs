@@ -95,6 +95,12 @@ impl TransitMeter {
         lane.map_or_else(Transit::default, |lane| lane.busy.lock().0)
     }
 
+    /// Whether any bytes have arrived since the last check.
+    pub(crate) fn has_received(&self) -> bool {
+        let lanes = [&self.log, &self.bulk];
+        lanes.iter().any(|lane| lane.inflow.bytes.load(Relaxed) > 0)
+    }
+
     /// Call this at every tick, and send the results to the peer.
     pub(crate) fn check(&self) -> impl Iterator<Item = Arriving> {
         let lanes = [(LaneKind::Log, &self.log), (LaneKind::Bulk, &self.bulk)];

@@ -49,7 +49,8 @@ pub fn used_segments(disk: &SimDisk, stream: &str) -> Vec<PathBuf> {
     files.filter(is_used).collect()
 }
 
-fn used_length(disk: &SimDisk, path: &Path) -> u64 {
+/// The length of a file without its trailing zeros.
+pub fn used_length(disk: &SimDisk, path: &Path) -> u64 {
     let bytes = disk.contents(path).unwrap_or_default();
     let last = bytes.iter().rposition(|byte| *byte != 0);
     last.map_or(0, |last| last as u64 + 1)

@@ -104,7 +104,7 @@ pub static ALL: &[PlantedBug] = &[
     bug("error-sent-before-confirmation", "a missing key is reported before the caller is authorized", Unit("service", "ops::confirmation_tests::missing_key_is_not_reported_after_access_is_revoked")),
     bug("write-proposed-before-confirmation", "a write is authorized with a cached bucket", Unit("service", "ops::confirmation_tests::write_is_not_proposed_after_access_is_revoked")),
     bug("follower-sleeps-through-silence", "a sleeping follower does not notice that its leader is silent", Unit("node", "sleep_tests::silent_leader_of_sleeping_groups_is_replaced"))
-        .edit("core/cluster/src/raft/sleep.rs", "among.sleep.silence() >= among.pace.slowdown.stretched(LEADER_LEASE)", "false"),
+        .edit("core/cluster/src/raft/sleep.rs", "among.sleep.silence() >= among.pace.slowdown.stretched(LEADER_SILENCE)", "false"),
     bug("list-without-round", "listings read this node's replicas without requesting a read index", Integration("members::reads::isolated_node_serves_no_listing")),
     bug("vote-for-a-shorter-log", "a node votes for a candidate with an older log", Integration("members::consensus::follower_that_missed_a_write_is_not_elected"))
         .edit("core/cluster/src/raft/wire.rs", "id_in(vote.last)", "vote.vote.map(|asks| log_id(asks.term, u64::MAX / 2))"),
@@ -129,6 +129,18 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/node/src/transport/deadline.rs", "transit.delay_since(self.at_start)", "Duration::ZERO"),
     bug("transfer-times-out-in-transit", "a frame times out while the link is still carrying it", Unit("node", "slow_link_tests::concurrent_uploads_succeed_and_send_each_frame_once"))
         .edit("core/node/src/transport/window.rs", "transit().delay_since(at_start)", "Duration::ZERO"),
+    bug("late-frame-rejected", "a frame that arrives after its claim is rejected, and fetched again", Integration("slow_links::uploads"))
+        .edit("core/cluster/src/chunk/receive.rs", "watched.is_claimed(&chunk)", "false"),
+    bug("starting-replica-counts", "a node that has not opened its replicas counts toward the tolerance", Integration("slow_links::status"))
+        .edit("core/node/src/cluster/overview.rs", "!reports.contains_key(node)", "false"),
+    bug("overloaded-link-admits-uploads", "an upload is admitted although it would wait for minutes", Unit("node", "slow_link_tests::upload_is_rejected_before_its_body_while_the_links_are_occupied_for_minutes"))
+        .edit("core/cluster/src/chunk/replicate.rs", "peers.backlog(*node) > MAX_BACKLOG", "false"),
+    bug("slow-leader-stays", "a leader keeps its groups however slowly it commits", Unit("node", "balance_tests::node_with_a_slow_disk_leads_no_group"))
+        .edit("core/node/src/cluster/leader_balance.rs", "checks >= MIN_CHECKS", "false"),
+    bug("deferred-frame-not-fsynced", "a frame is acknowledged before its deferred fsync", Unit("node", "put_round_tests::frames_without_other_replicas_share_fsyncs_and_are_durable_before_the_claim"))
+        .edit("core/storage/src/log/writer.rs", "if «self.unsynced_since.is_some()»\n                        && self.shared.options.fsync", "false"),
+    bug("stale-purge-point-required", "a replica must reach the purge point of an earlier replica", Integration("members::rejoining::member_that_rejoined_starts_although_its_log_lost_the_removal"))
+        .edit("core/node/src/storage.rs", "self.log.group_damage(id).tail_lost && Some(purged.index) <= joined_at", "false"),
     bug("lagging-replica-counts", "a replica that is far behind counts toward the tolerance", Unit("node", "slow_link_tests::replica_counts_toward_the_tolerance_only_once_it_has_caught_up"))
         .edit("core/node/src/cluster/tolerance.rs", "self.lag.contains_key(&(group.id, *node))", "false"),
     // Lost files

@@ -93,7 +93,7 @@ fn member_out_of_reserved_space_catches_up_once_space_is_freed() {
 /// their reads are served by the others. Afterwards it catches up.
 #[test]
 #[ignore = "slow"]
-fn stalled_disk_stops_only_its_own_node() {
+fn node_with_a_stalled_disk_forwards_its_writes() {
     for hung in 1..=3 {
         Sim::new(20 + hung).run(async {
             let world = ThreeNodes::start(20 + hung).await;
@@ -110,8 +110,12 @@ fn stalled_disk_stops_only_its_own_node() {
                 assert!(clock::now() - began < Duration::from_secs(3));
             }
             let began = clock::now();
-            let refused = world.try_put(hung, "refused", SMALL).await.unwrap_err();
-            assert!(matches!(refused, KvError::Unavailable(_)), "{refused}");
+            for value in [SMALL, LARGE] {
+                world.put(hung, "forwarded", value).await;
+                assert_eq!(world.get(others[0], "forwarded").await, content(value));
+            }
+            assert!(clock::now() - began < Duration::from_secs(3));
+            let began = clock::now();
             assert_eq!(world.get(hung, "before").await, content(LARGE));
             assert!(clock::now() - began < Duration::from_secs(1));
             assert!(world.node(hung).ready().is_err());

@@ -24,5 +24,6 @@ mod recover;
 mod repository;
 mod scrub;
 mod simulate;
+mod slow_links;
 mod standby;
 mod style;

@@ -148,3 +148,43 @@ fn leaders_stay_while_fsyncs_are_slow() {
         assert_eq!(terms(&nodes), before);
     });
 }
+
+/// Node 1 loses its groups, and does not get them back.
+async fn assert_first_node_stops_leading(nodes: &Nodes) {
+    let kv = nodes.node(2).kv();
+    let bucket = make_bucket(&kv, "b").await;
+    let write_for = async |time: Duration| {
+        let end = clock::now() + time;
+        while clock::now() < end {
+            put(&kv, &bucket, "key", Bytes::from_static(b"x")).await;
+            clock::sleep(Duration::from_millis(500)).await;
+        }
+    };
+    write_for(10 * CHECK).await;
+    assert_eq!(groups_led(nodes), [0, 3, 3]);
+    let settled = terms(nodes);
+    write_for(10 * CHECK).await;
+    assert_eq!(terms(nodes), settled);
+}
+
+#[test]
+#[ignore = "slow"]
+fn distant_node_leads_no_group() {
+    run(7, async {
+        let nodes = unbalanced(7).await;
+        nodes.set_delay(&[1], Duration::from_millis(75));
+        assert_first_node_stops_leading(&nodes).await;
+    });
+}
+
+#[test]
+fn node_with_a_slow_disk_leads_no_group() {
+    run(8, async {
+        let nodes = unbalanced(8).await;
+        nodes.disks[0].set_latency(Latency {
+            write: (Duration::ZERO, Duration::ZERO),
+            sync: (Duration::from_millis(200), Duration::from_millis(200)),
+        });
+        assert_first_node_stops_leading(&nodes).await;
+    });
+}

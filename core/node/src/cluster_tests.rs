@@ -9,7 +9,7 @@ use minikv_base::env::{Env, clock, task};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::Bucket;
 use minikv_cluster::raft::handle::RaftHandle;
-use minikv_sim::{Latency, Scope, SimDisk, SimNet, run};
+use minikv_sim::{Latency, LinkConditions, Scope, SimDisk, SimNet, run};
 use minikv_state::{keys, read};
 use minikv_storage::engine::EngineBatch;
 
@@ -125,6 +125,20 @@ impl Nodes {
                     .await;
             }
             clock::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Delays the messages between each of `distant` and all other nodes.
+    pub(super) fn set_delay(&self, distant: &[u64], delay: Duration) {
+        let link = LinkConditions {
+            delay,
+            ..LinkConditions::default()
+        };
+        for node in distant {
+            for other in (1..=self.running.len() as u64).filter(|other| other != node) {
+                self.net.set_link(*node, other, link);
+                self.net.set_link(other, *node, link);
+            }
         }
     }
 

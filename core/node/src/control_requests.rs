@@ -98,6 +98,8 @@ impl Inner {
                     .ok_or_else(|| failed("this node is not running"))
             }
 
+            request::What::ReadLatencies(_) => Ok(response::What::Latencies(self.latencies())),
+
             request::What::Compare(request) => {
                 let node = self.service.read().clone();
                 let node = node.ok_or_else(|| failed("this node is not running"))?;

@@ -9,7 +9,7 @@ use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_base::types::Bucket;
 use minikv_proto::peer::{self, ask, message::Content};
-use minikv_sim::{Delivery, Poller, run};
+use minikv_sim::{Delivery, OpKind, Poller, run};
 use prost::Message;
 
 use super::cluster_tests::Nodes;
@@ -118,5 +118,26 @@ fn follower_serves_a_read_without_a_message_that_carries_the_commit_index() {
         let values = join(get(&second, &bucket, "0"), get(&third, &bucket, "0")).await;
         assert_eq!(values, ("new".into(), "new".into()));
         assert!(began.elapsed() < Duration::from_millis(50));
+    });
+}
+
+#[test]
+fn frames_without_other_replicas_share_fsyncs_and_are_durable_before_the_claim() {
+    run(5, async {
+        let large_segments =
+            |options: &mut super::NodeOptions| options.limits.segment_bytes = Some(16 << 20);
+        let nodes = Nodes::start(5, 1, |_| {}, large_segments).await;
+        let (kv, disk) = (nodes.node(1).kv(), &nodes.disks[0]);
+        let bucket = make_bucket(&kv, "b").await;
+        let before = disk.op_count();
+        super::tests::stage(&kv, &bucket, &"key".into(), vec![7; 4 << 20].into()).await;
+        let mut operations = disk.history();
+        operations.retain(|op| op.number >= before && op.path.ends_with("blob-0000000001.seg"));
+        let fsyncs = operations
+            .iter()
+            .filter(|op| op.kind == OpKind::Sync)
+            .count();
+        assert!((1..=2).contains(&fsyncs), "{fsyncs} for 128 frames");
+        assert_eq!(operations.last().unwrap().kind, OpKind::Sync);
     });
 }

@@ -205,7 +205,7 @@ async fn examine(
 ) -> Result<Vec<Recovery>, RecoverError> {
     let pressure = Arc::new(Backpressure::new(storage.budget.clone()));
     let grown = Arc::new(Notify::new());
-    let open = |id| storage.open_group(id, identity, options, &grown, &pressure, None);
+    let open = |id| storage.open_group((id, None), identity, options, &grown, &pressure, None);
     let mut groups = Vec::new();
     for id in ids {
         groups.push(open(*id).await?);

@@ -221,6 +221,36 @@ fn response_to_a_heartbeat_is_sent_with_the_next_heartbeat() {
 }
 
 #[test]
+fn cluster_that_stays_idle_sends_half_the_heartbeats_and_still_fails_over() {
+    run(12, async {
+        let (nodes, _) = asleep(12).await;
+        let heartbeats = Arc::new(Mutex::new(0));
+        let counted = heartbeats.clone();
+        nodes.net.tap(move |sent| {
+            if let Some(Content::Ask(asked)) =
+                peer::Message::decode(sent.message.clone()).unwrap().content
+            {
+                *counted.lock() +=
+                    u32::from(sent.to == 2 && matches!(asked.what, Some(ask::What::Heartbeat(_))));
+            }
+            Delivery::Normal
+        });
+        let before = terms(&nodes);
+        for expected in [10, 5] {
+            *heartbeats.lock() = 0;
+            clock::sleep(10 * clock::LIVENESS_TICK).await;
+            assert_eq!(*heartbeats.lock(), expected);
+            clock::sleep(20 * SECOND).await;
+        }
+        assert_eq!((sleeping(&nodes), terms(&nodes)), (9, before));
+        cut_from_1(&nodes);
+        cut_to_1(&nodes);
+        let took = failover(&nodes).await;
+        assert!(took < 2 * SECOND, "{took:?}");
+    });
+}
+
+#[test]
 fn heartbeats_keep_idle_nodes_ready_only_while_they_reach_each_other() {
     run(12, async {
         let (nodes, _) = asleep(12).await;

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
-use minikv_base::types::Bucket;
+use minikv_base::types::{Bucket, Conditions, KvError};
+use minikv_sim::LinkConditions;
 use minikv_sim::{Latency, Poller, run};
 
 use super::cluster_tests::Nodes;
@@ -39,10 +40,14 @@ async fn start(seed: u64) -> (Nodes, Bucket) {
     (nodes, bucket)
 }
 
-fn set_rate(nodes: &Nodes, node: u64, mbit: u64) {
+fn set_rate(nodes: &Nodes, node: u64, mbit_per_second: u64) {
+    let link = LinkConditions {
+        mbit_per_second,
+        ..LinkConditions::default()
+    };
     for other in (1..=3).filter(|other| *other != node) {
-        nodes.net.set_rate(node, other, mbit);
-        nodes.net.set_rate(other, node, mbit);
+        nodes.net.set_link(node, other, link);
+        nodes.net.set_link(other, node, link);
     }
 }
 
@@ -128,7 +133,8 @@ fn replica_counts_toward_the_tolerance_only_once_it_has_caught_up() {
         clock::sleep(Duration::from_secs(2)).await;
         for asked in 1..=2 {
             let checked = nodes.node(asked).checked_overview().await.unwrap();
-            assert_eq!(Vec::from_iter(checked.lag.keys()), [&(GROUP.0, 3)]);
+            assert!(checked.lag.contains_key(&(GROUP.0, 3)));
+            assert!(checked.lag.keys().all(|(_, node)| *node == 3));
             assert_eq!((checked.node_tolerance(), checked.zone_tolerance()), (0, 0));
         }
         clock::sleep(Duration::from_secs(15)).await;
@@ -165,5 +171,42 @@ fn replica_that_only_trails_a_stream_of_writes_is_not_behind() {
         };
         let ((), checked) = futures::join!(writes, check);
         assert_eq!((checked.lag.len(), checked.node_tolerance()), (0, 1));
+    });
+}
+
+#[test]
+fn upload_is_rejected_before_its_body_while_the_links_are_occupied_for_minutes() {
+    run(6, async {
+        let (nodes, bucket) = start(6).await;
+        (1..=3).for_each(|node| set_rate(&nodes, node, 1));
+        let (kv, body) = (nodes.node(1).kv(), Bytes::from(vec![7; 2 * MIB]));
+        let any = Conditions::default();
+        let open = || kv.open_stage(&bucket, "late".into(), Some(MIB as u64), &any);
+        let admitted = ["a", "b", "c", "d", "e", "f", "g", "h"]
+            .map(|key| put(&kv, &bucket, key, body.clone()));
+        let late = async {
+            clock::sleep(Duration::from_secs(20)).await;
+            assert!(matches!(open().await, Err(KvError::SlowDown(_))));
+        };
+        futures::join!(join_all(admitted), late);
+        assert!(open().await.is_ok());
+    });
+}
+
+#[test]
+fn rising_round_trip_causes_no_election() {
+    run(7, async {
+        let (nodes, bucket) = start(7).await;
+        let terms = || [GroupId::DIRECTORY, GROUP].map(|group| nodes.raft(2, group).status().term);
+        let (kv, before) = (nodes.node(2).kv(), terms());
+        for one_way_ms in [5, 100] {
+            nodes.set_delay(&[1, 2, 3], Duration::from_millis(one_way_ms));
+            for _ in 0..30 {
+                let began = clock::now();
+                put(&kv, &bucket, "key", "value".into()).await;
+                assert!(began.elapsed() < Duration::from_secs(1));
+            }
+        }
+        assert_eq!(terms(), before);
     });
 }

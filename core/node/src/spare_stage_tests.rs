@@ -146,3 +146,20 @@ fn older_cluster_opens_no_stages_ahead() {
         assert_eq!(open_stages(&nodes), 0);
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn one_upload_is_enough_if_the_replicas_are_distant() {
+    run(5, async {
+        let nodes = Nodes::start(5, 3, |_| {}, |options| options.data_groups = 1).await;
+        nodes.set_delay(&[1, 2, 3], SECOND / 50);
+        let kv = nodes.node(2).kv();
+        let bucket = make_bucket(&kv, "b").await;
+        for key in 0..3 {
+            clock::sleep(15 * SECOND).await;
+            assert_eq!(upload(&kv, &bucket, key).await, key > 0);
+        }
+        clock::sleep(160 * SECOND).await;
+        assert_eq!(open_stages(&nodes), 0);
+    });
+}

@@ -379,10 +379,22 @@ async fn open_groups(
     let (listed, is_new) = hosted_groups(storage, identity, options).await?;
     let mut groups = Vec::new();
     for (id, hosting) in &listed.0 {
-        let Hosting::Hosted { floor, .. } = hosting else {
+        let Hosting::Hosted {
+            floor,
+            acknowledged,
+        } = hosting
+        else {
             continue;
         };
-        let group = storage.open_group(*id, identity, options, &grown, &pressure, peers.clone());
+        let joined_at = (acknowledged.term > 0 && peers.is_some()).then_some(acknowledged.index);
+        let group = storage.open_group(
+            (*id, joined_at),
+            identity,
+            options,
+            &grown,
+            &pressure,
+            peers.clone(),
+        );
         let group = group.await?;
         group.set_floor(*floor);
         if booted.is_rejoining {

@@ -38,8 +38,8 @@ use minikv_storage::engine::sled_table::Sled;
 use minikv_storage::engine::table::Database;
 use minikv_storage::engine::{Engine, EngineError};
 use minikv_storage::log::{
-    CompleteUpTo, Damage, DamageScope, IfRecordsLost, Log, LogError, LogItem, LogOptions, Position,
-    Recovered, Stream, has_manifest,
+    CompleteUpTo, Damage, DamageScope, IfRecordsLost, Log, LogError, LogId, LogItem, LogOptions,
+    Position, Recovered, Stream, has_manifest,
 };
 use minikv_storage::mirror::MAX_LAG;
 use parking_lot::Mutex;
@@ -290,10 +290,21 @@ impl Storage {
         Ok(Arc::new(hosted.await.map_err(StartError::state(id))?))
     }
 
-    /// Opens a group's engine. Its Raft is started later.
+    /// The purge point that the group's checkpoint must have reached.
+    ///
+    /// If the log has lost the record of a replica's removal, it shows that replica's purge point, while
+    /// the directory belongs to its successor. The leader repairs such a log before anything uses it.
+    fn required_checkpoint(&self, id: GroupId, joined_at: Option<u64>) -> Option<LogId> {
+        let purged = self.log.log_state(id).purged?;
+        let may_be_stale = self.log.group_damage(id).tail_lost && Some(purged.index) <= joined_at;
+        (!may_be_stale).then_some(purged)
+    }
+
+    /// Opens a group's engine. Its Raft is started later. `joined_at` is the index at which the replica
+    /// joined a running group.
     pub(super) fn open_group<'a>(
         &'a self,
-        id: GroupId,
+        (id, joined_at): (GroupId, Option<u64>),
         identity: &'a Identity,
         options: &'a NodeOptions,
         grown: &'a Arc<Notify>,
@@ -301,7 +312,7 @@ impl Storage {
         peers: Option<Arc<dyn Peers>>,
     ) -> BoxFuture<'a, Result<Arc<Group>, StartError>> {
         Box::pin(async move {
-            let purged = self.log.log_state(id).purged;
+            let purged = self.required_checkpoint(id, joined_at);
             let name = id.to_string();
             let dir = options.data_dir.join("groups").join(&name);
             let store = StoreOptions {

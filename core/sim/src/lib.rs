@@ -14,6 +14,7 @@ mod tests;
 pub use disk::{
     Crashed, Fate, Fault, Latency, MountHealth, Op, OpKind, PowerCut, SimDisk, SimMounts, Unsynced,
 };
+pub use link::LinkConditions;
 pub use minikv_base::env::sim::*;
 pub use net::{Delivery, NetworkConditions, SentMessage, SimNet};
 pub use poll::{CheckResult, Poller};

@@ -4,7 +4,7 @@
 //!   node 1 ── send ──> lost? duplicated? ── delay, perhaps a long one ──> inbox of node 2, by time ── cut? ── receive
 //! ```
 //! Always true:
-//! * any message may overtake any other, except on a link with a rate (`link`);
+//! * any message may overtake any other, except while both are queued on a slow link (`link`);
 //! * the same seed and the same messages give the same deliveries, because the network has its own
 //!   random number generator;
 //! * a cut is one-way, and also drops messages that were sent earlier and arrive during the cut;
@@ -12,7 +12,7 @@
 //!   after a restart.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,7 +25,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::Notify;
 
-use crate::link::Link;
+use crate::link::{Link, LinkConditions, Queued};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NetworkConditions {
@@ -88,7 +88,7 @@ struct State {
     conditions: NetworkConditions,
     /// The links that are cut, as (from, to).
     cuts: BTreeSet<(u64, u64)>,
-    /// The links that have had a rate, by their lower and higher node.
+    /// The links that have had conditions of their own, by their lower and higher node.
     links: BTreeMap<(u64, u64), Link>,
     listeners: BTreeMap<u64, Arc<Inbox>>,
     next: u64,
@@ -153,18 +153,37 @@ impl SimNet {
         self.shared.state.lock().conditions = conditions;
     }
 
-    /// Limits the rate from `from` to `to`. 0 is unlimited.
+    /// Sets the conditions from `from` to `to`, which apply in addition to those of the network.
     #[doc(hidden)]
-    pub fn set_rate(&self, from: u64, to: u64, mbit_per_second: u64) {
+    pub fn set_link(&self, from: u64, to: u64, conditions: LinkConditions) {
         let ((key, direction), mut state) = (link_key(from, to), self.shared.state.lock());
-        state.links.entry(key).or_default().rates[direction] = mbit_per_second * 1_000_000;
+        state.advance_links();
+        state.links.entry(key).or_default().directions[direction].conditions = conditions;
     }
 
-    /// The bytes of all long messages that were sent on links after `set_rate`.
+    /// Undoes all calls of `set_link`.
+    #[doc(hidden)]
+    pub fn clear_links(&self) {
+        let mut state = self.shared.state.lock();
+        state.advance_links();
+        for direction in state
+            .links
+            .values_mut()
+            .flat_map(|link| &mut link.directions)
+        {
+            direction.conditions = LinkConditions::default();
+        }
+    }
+
+    /// The bytes of all long messages that links have carried since `set_link`.
     #[doc(hidden)]
     pub fn carried(&self) -> u64 {
-        let state = self.shared.state.lock();
-        state.links.values().flat_map(|link| link.carried).sum()
+        let mut state = self.shared.state.lock();
+        state.advance_links();
+        let links = state.links.values();
+        links
+            .map(|link| link.transit(TrafficClass::Bulk, now()).bytes)
+            .sum()
     }
 
     /// Drops all messages from `from` to `to` until `clear_cuts` is called.
@@ -189,7 +208,7 @@ impl SimNet {
 
     /// Forwards a message that was held.
     pub fn deliver(&self, from: u64, to: u64, message: Bytes) {
-        self.shared.state.lock().deliver(from, to, message, 0);
+        self.shared.state.lock().deliver(from, to, message, now());
     }
 
     /// Number of messages sent so far.
@@ -213,8 +232,40 @@ impl State {
         from + self.rng.next_u64() % (to.saturating_sub(from) + 1)
     }
 
-    /// The message leaves after `queued` nanoseconds.
-    fn deliver(&mut self, from: u64, to: u64, message: Bytes, queued: u64) {
+    /// Forwards the messages that have left their links by now.
+    fn advance_links(&mut self) {
+        let mut departures = Vec::new();
+        for (&(low, high), link) in &mut self.links {
+            while let Some(departure) = link.next_departure(now(), &mut self.rng) {
+                departures.push(([(low, high), (high, low)][departure.direction], departure));
+            }
+        }
+        for ((from, to), departure) in departures {
+            self.forward(from, to, departure.message, departure.arrives_at);
+        }
+    }
+
+    /// When `advance_links` next has work on a link to this node.
+    fn next_turn_to(&self, node: u64) -> Option<u64> {
+        let turns = self.links.iter().filter_map(|(&(low, high), link)| {
+            let direction = [high, low].iter().position(|to| *to == node)?;
+            Some(link.directions[direction].next_turn()?.0)
+        });
+        turns.min()
+    }
+
+    /// Delivers a message once, twice or not at all.
+    fn forward(&mut self, from: u64, to: u64, message: Bytes, earliest: u64) {
+        let conditions = self.conditions;
+        if self.happens(conditions.doubled) {
+            self.deliver(from, to, message.clone(), earliest);
+        }
+        if !self.happens(conditions.lost) {
+            self.deliver(from, to, message, earliest);
+        }
+    }
+
+    fn deliver(&mut self, from: u64, to: u64, message: Bytes, earliest: u64) {
         let NetworkConditions {
             delay,
             stray_for,
@@ -226,7 +277,7 @@ impl State {
             false => self.between(delay.0, delay.1),
         };
         self.next += 1;
-        let arrival = (now() + queued + takes, self.next);
+        let arrival = (earliest + takes, self.next);
         let inbox = self.listeners.entry(to).or_default();
         inbox.arriving.lock().insert(arrival, (from, message));
         inbox.added.notify_one();
@@ -240,8 +291,8 @@ struct Port {
     inbox: Arc<Inbox>,
 }
 
-impl Net for Port {
-    fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent> {
+impl Port {
+    fn enqueue(&self, to: u64, lane: TrafficClass, message: Bytes, wanted: Option<Weak<()>>) {
         let delivery = match &mut *self.shared.tap.lock() {
             Some(tap) => tap(SentMessage {
                 from: self.node,
@@ -253,26 +304,49 @@ impl Net for Port {
         let mut state = self.shared.state.lock();
         state.sent += 1;
         if delivery == Delivery::Held {
-            return Ok(());
+            return;
         }
         let (key, direction) = link_key(self.node, to);
-        let link = state.links.get_mut(&key);
-        let queued = link.map_or(0, |link| link.queue(now(), direction, lane, message.len()));
-        let conditions = state.conditions;
-        if state.happens(conditions.doubled) {
-            state.deliver(self.node, to, message.clone(), queued);
-        }
-        if !state.happens(conditions.lost) {
-            state.deliver(self.node, to, message, queued);
-        }
+        let Some(link) = state.links.get_mut(&key) else {
+            return state.forward(self.node, to, message, now());
+        };
+        let since = now();
+        link.directions[direction].push(
+            lane,
+            Queued {
+                message,
+                wanted,
+                since,
+            },
+        );
+        state.advance_links();
+        // The receiver advances the link from now on.
+        state.listeners.entry(to).or_default().added.notify_one();
+    }
+}
+
+impl Net for Port {
+    fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent> {
+        self.enqueue(to, lane, message, None);
+        Ok(())
+    }
+
+    fn send_while_wanted(
+        &self,
+        to: u64,
+        lane: TrafficClass,
+        (head, tail): (Bytes, Bytes),
+        wanted: Weak<()>,
+    ) -> Result<(), NotSent> {
+        self.enqueue(to, lane, [head, tail].concat().into(), Some(wanted));
         Ok(())
     }
 
     fn transit(&self, peer: u64, lane: TrafficClass) -> Transit {
-        let state = self.shared.state.lock();
+        let mut state = self.shared.state.lock();
+        state.advance_links();
         let link = state.links.get(&link_key(self.node, peer).0);
-        link.filter(|_| lane != TrafficClass::Urgent)
-            .map_or_else(Transit::default, |link| link.transit(now()))
+        link.map_or_else(Transit::default, |link| link.transit(lane, now()))
     }
 
     fn refusal(&self) -> BoxFuture<'_, u64> {
@@ -292,12 +366,17 @@ impl Net for Port {
         Box::pin(async move {
             loop {
                 let added = self.inbox.added.notified();
+                let next_turn = {
+                    let mut state = self.shared.state.lock();
+                    state.advance_links();
+                    state.next_turn_to(self.node)
+                };
                 let next = {
                     let mut arriving = self.inbox.arriving.lock();
                     match arriving.first_entry() {
                         Some(first) if first.key().0 <= now() => Ok(first.remove()),
-                        Some(first) => Err(Some(first.key().0)),
-                        None => Err(None),
+                        Some(first) => Err(next_turn.into_iter().chain([first.key().0]).min()),
+                        None => Err(next_turn),
                     }
                 };
                 match next {

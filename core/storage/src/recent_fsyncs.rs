@@ -41,8 +41,12 @@ impl RecentFsyncs {
 
     /// The duration that more than half of a full set of samples reach.
     pub(crate) fn median(&self) -> Option<Duration> {
+        self.median_within(VALID_FOR)
+    }
+
+    pub(crate) fn median_within(&self, age: Duration) -> Option<Duration> {
         let samples = self.0.lock();
-        let valid = samples.iter().filter(|(at, _)| at.elapsed() < VALID_FOR);
+        let valid = samples.iter().filter(|(at, _)| at.elapsed() < age);
         let mut times: Vec<Duration> = valid.map(|(_, took)| *took).collect();
         times.sort_unstable();
         times.into_iter().nth_back(SAMPLES / 2)

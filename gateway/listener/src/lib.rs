@@ -24,6 +24,7 @@ pub mod listener;
 pub mod logging;
 pub mod measure;
 mod pacer;
+mod receive_buffer;
 pub mod s3_port;
 pub mod shutdown;
 pub mod socket;

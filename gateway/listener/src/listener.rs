@@ -31,6 +31,7 @@ pub use super::connection_slots::ConnectionSlots;
 pub use super::dual_stack::bind;
 use super::dual_stack::unmapped;
 use super::http2;
+use super::receive_buffer::{BudgetedStream, ClientStream};
 use super::shutdown::{Phase, Stop};
 use super::tls::{self, Tls};
 
@@ -118,9 +119,6 @@ async fn accept(
     )
 }
 
-/// One type for plain and encrypted connections, so that hyper is not compiled for each.
-type ClientStream = tokio_util::either::Either<TcpStream, Box<TlsStream<TcpStream>>>;
-
 async fn speak<H: Handler>(
     stream: TcpStream,
     peer: SocketAddr,
@@ -144,6 +142,7 @@ async fn speak<H: Handler>(
             (ClientStream::Right(Box::new(stream)), is_http2)
         }
     };
+    let stream = BudgetedStream::new(stream);
     if is_http2 {
         let (unread, handler) = (Bytes::new(), BoxedHandler::new(handler));
         let http2 = http2::run(stream, unread, peer, handler, limits, stop, crowd);
@@ -207,11 +206,6 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
         .set_tcp_notsent_lowat(memory::scaled(256 << 10).max(128 << 10) as u32)
     {
         tracing::debug!(%cause, "cannot limit the unsent data of a connection");
-    }
-    // A container pays for its sockets. The kernel would buffer several MiB for each upload that waits.
-    if memory::is_small() {
-        socket2::SockRef::from(stream)
-            .set_recv_buffer_size(memory::scaled(512 << 10).max(64 << 10))?;
     }
     // Nagle's algorithm and delayed ACKs together add 40 ms to small responses.
     stream.set_nodelay(true)

@@ -44,7 +44,7 @@ pub struct DataDirSpace {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
-    #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21, 22, 30, 50, 60")]
+    #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21, 22, 30, 50, 51, 60")]
     pub what: ::core::option::Option<request::What>,
 }
 /// Nested message and enum types in `Request`.
@@ -74,6 +74,8 @@ pub mod request {
         /// Status.
         #[prost(message, tag = "50")]
         ReadCondition(super::ReadCondition),
+        #[prost(message, tag = "51")]
+        ReadLatencies(super::ReadLatencies),
         /// Standbys.
         #[prost(message, tag = "60")]
         Compare(super::super::standby::Compare),
@@ -81,7 +83,7 @@ pub mod request {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Response {
-    #[prost(oneof = "response::What", tags = "1, 2, 3, 10, 20, 21, 22, 30, 50, 60")]
+    #[prost(oneof = "response::What", tags = "1, 2, 3, 10, 20, 21, 22, 30, 50, 51, 60")]
     pub what: ::core::option::Option<response::What>,
 }
 /// Nested message and enum types in `Response`.
@@ -111,6 +113,8 @@ pub mod response {
         /// Status.
         #[prost(message, tag = "50")]
         Condition(super::Condition),
+        #[prost(message, tag = "51")]
+        Latencies(super::Latencies),
         /// Standbys.
         #[prost(message, tag = "60")]
         Difference(super::super::standby::Difference),
@@ -222,4 +226,22 @@ pub struct DriveLatency {
     pub path: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub fsync_us: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadLatencies {}
+/// What a node has measured, for placing leaders.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Latencies {
+    /// The median duration of its data directory's last fsyncs. 0: unknown.
+    #[prost(uint64, tag = "1")]
+    pub fsync_us: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoundTrip {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(uint64, tag = "2")]
+    pub time_us: u64,
 }

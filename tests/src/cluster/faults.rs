@@ -28,6 +28,8 @@ pub enum Fault {
     Double,
     /// A disk is slow.
     SlowDisk,
+    /// All links are narrow, long or lossy (`links`).
+    SlowLinks,
     /// A node's clocks run too fast or too slow after its next start.
     Drift,
     /// A wall clock jumps.
@@ -86,7 +88,7 @@ pub enum Fault {
     DealsLate,
 }
 
-pub(super) const ALL: [(&str, Fault); 37] = [
+pub(super) const ALL: [(&str, Fault); 38] = [
     ("kill", Fault::Kill),
     ("power", Fault::Power),
     ("power-all", Fault::PowerAll),
@@ -124,6 +126,7 @@ pub(super) const ALL: [(&str, Fault); 37] = [
     ("facts-late", Fault::FactsLate),
     ("deals-late", Fault::DealsLate),
     ("lost-file", Fault::LostFile),
+    ("slow-links", Fault::SlowLinks),
 ];
 
 /// Faults that wait for a step of a transaction or an upload: `triggered_faults`.

@@ -15,7 +15,8 @@
 //!   downloads                                         slow readers after the faults
 //!   standby                                           a standby that follows, and is promoted
 //!   audit                                             what is read and compared at the end
-//!   faults, storm, disks, restores, wrong_clock       the faults, and when they come
+//!   faults, storm, disks, links, restores,            the faults, and when they come
+//!     wrong_clock
 //!   drives, drive_faults, drive_audit                 the drives, their faults, and their part of the audit
 //!   triggered_faults, request_steps, raft_events      faults that wait for a message on the wire
 //!   swarm, maintenance, rare_states                   what each seed draws, forced checkpoints and compactions, what was reached
@@ -37,6 +38,7 @@ pub mod drives;
 pub mod faults;
 pub mod history;
 pub mod limits;
+pub mod links;
 pub mod listings;
 pub mod locks;
 pub mod logs;

@@ -11,7 +11,6 @@ use minikv_core::env::sim::{
 };
 use minikv_core::env::{clock, task};
 
-use super::disks;
 use super::faults::{ALL, Fault, Faults, TRIGGERED};
 use super::nodes::{Nodes, crash_choice, usual_latency};
 use super::raft_events::{RaftEvent, RaftEvents};
@@ -19,6 +18,7 @@ use super::rare_states::RareState;
 use super::request_steps::{Hold, ProtocolStep, RequestSteps, StepProgress};
 use super::trace::{Trace, now};
 use super::triggered_faults::{Quiet, TriggeredFault};
+use super::{disks, links};
 use crate::lost_files::lose;
 use crate::rng::Rng;
 
@@ -101,6 +101,7 @@ impl Storm {
 
     pub(super) fn restore_network(&mut self) {
         self.net.clear_cuts();
+        self.net.clear_links();
         self.conditions = NetworkConditions::default();
         self.net.set_conditions(self.conditions);
         self.trace.say("the network works again");
@@ -245,6 +246,10 @@ impl Storm {
                 };
                 self.trace.say(format!("node {node}'s disk {what}"));
                 self.nodes.set_latency(node, latency);
+            }
+            Fault::SlowLinks => {
+                let drawn = links::slow_down(&self.net, self.nodes.count(), &mut self.rng);
+                self.trace.say(format!("the links are slow: {drawn}"));
             }
             Fault::Drift => {
                 let node = self.any_node();

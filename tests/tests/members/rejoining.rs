@@ -1,10 +1,14 @@
 //! A member that rejoins a group with an empty log does not vote until it has caught up.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_core::env::clock;
+use minikv_core::env::disk::{Disk, Open};
 use minikv_core::env::sim::Sim;
+use minikv_core::node::Node;
 use minikv_tests::Poller;
+use minikv_tests::lost_files::{used_length, used_segments};
 
 use crate::members::world::{CHANGE_TIMEOUT, VALUES, World, until};
 
@@ -72,6 +76,49 @@ fn member_that_rejoins_empty_does_not_elect_a_stale_candidate() {
             assert_eq!(leads.count(), 0, "node {node} leads");
         }
         world.net.clear_cuts();
+        world.until_all_lie_on(&members).await;
+        world.all_is_there(&members, VALUES).await;
+    });
+}
+
+/// The log shows the purge point of the earlier replica again, which the new replica's directory has not reached.
+#[test]
+fn member_that_rejoined_starts_although_its_log_lost_the_removal() {
+    Sim::new(11).run(async {
+        let world = World::start(11, 3).await;
+        for _ in 0..8 {
+            world.fill(1).await;
+        }
+        world.nodes.join();
+        world.until_active(4).await;
+        clock::sleep(Duration::from_secs(10)).await;
+        until("no change is under way", || world.nodes.is_settled()).await;
+        let has = |node| world.node(node).members().contains_key(&1);
+        let back = (2..=3).find(|node| has(*node)).unwrap();
+        let spare = (1..=4).find(|node| !has(*node)).unwrap();
+        let disk = world.nodes.disk(back);
+        let segment = used_segments(&disk, "meta").pop().unwrap();
+        let before_removal = used_length(&disk, &segment);
+
+        world.drain(1, back).await.unwrap();
+        until("it has left the group", || !has(back)).await;
+        let swap = move |running: Arc<Node>| async move {
+            running.undrain(back).await.unwrap();
+            running.drain(spare).await
+        };
+        world.change(1, swap).await.unwrap();
+        FAST_POLL.until("it is added again", || has(back)).await;
+        world.nodes.crash(back, None);
+        let disk = world.nodes.disk(back);
+        assert_eq!(used_segments(&disk, "meta").last(), Some(&segment));
+        let file = disk.open(&segment, Open::ReadWrite).unwrap();
+        file.set_len(before_removal).unwrap();
+        file.sync_data().await.unwrap();
+
+        world.nodes.start(back);
+        clock::sleep(Duration::from_secs(10)).await;
+        assert_eq!(world.nodes.failed(), [""; 0]);
+        let members = Vec::from_iter((1..=4).filter(|node| *node != spare));
         world.until_all_lie_on(&members).await;
         world.all_is_there(&members, VALUES).await;
     });

@@ -14,6 +14,8 @@
 //!
 //! Elsewhere: the real network (the crate `minikv-net`), the simulated one (`sim::net`).
 
+use std::sync::Weak;
+
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
@@ -50,14 +52,15 @@ pub trait Net: Send + Sync + 'static {
     /// Sends a message. An error means that it was not sent, but `Ok` does not guarantee delivery.
     fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent>;
 
-    /// Sends `head` and `tail` as one message. The real network does not copy a long tail.
+    /// Sends `head` and `tail` as one message, unless `wanted` is dropped while the message is still
+    /// queued. The real network does not copy a long tail.
     #[doc(hidden)]
-    fn send_parts(
+    fn send_while_wanted(
         &self,
         to: u64,
         lane: TrafficClass,
-        head: Bytes,
-        tail: Bytes,
+        (head, tail): (Bytes, Bytes),
+        _wanted: Weak<()>,
     ) -> Result<(), NotSent> {
         self.send(to, lane, [head, tail].concat().into())
     }

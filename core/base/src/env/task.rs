@@ -198,6 +198,21 @@ where
     }
 }
 
+/// Runs `work`, which may block, on this thread. Its other tasks move to another one meanwhile.
+pub(super) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    use tokio::runtime::{Handle, RuntimeFlavor};
+    if !Handle::try_current()
+        .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
+    {
+        return work();
+    }
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the one place that blocks a worker"
+    )]
+    tokio::task::block_in_place(work)
+}
+
 /// Lets other tasks run first.
 pub async fn yield_now() {
     let mut yielded = false;

@@ -9,6 +9,8 @@
 //!
 //! Elsewhere: measuring a link (`Net::transit`).
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
 use super::clock::{self, Elapsed, Instant};
@@ -54,10 +56,13 @@ pub async fn timeout_at<F: Future + Unpin>(
     }
 }
 
+/// Like `clock::sleep_until`, but extends the deadline as `timeout_at` does.
+pub async fn sleep_until(deadline: Instant, delay: impl Fn() -> Duration) {
+    let Err(Elapsed) = timeout_at(deadline, delay, pending::<Infallible>()).await;
+}
+
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
-
     use super::*;
     use crate::env::sim;
 

@@ -14,18 +14,19 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use minikv_base::ids::{ChunkId, PayloadId, StageId};
 use minikv_base::steps::{self, WaitStep as Waits};
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
 use minikv_state::read::PackedRun;
+use minikv_storage::drive::FragmentRange;
 use minikv_storage::log::LogItem;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::fetch::{self, NotFetched};
 use crate::group::Group;
-use crate::pack::{Drives, RunReader};
+use crate::pack::{Drives, RunReader, Stripe, in_stripes};
 use crate::store::frames::{ChunkLayout, FramePart};
 use crate::store::{ReadItemError, ReadSource};
 
@@ -89,6 +90,13 @@ enum Step {
     Frame(Arc<RunReader>, FramePart),
     /// A range of a run that was found in this pack.
     Packed(Arc<RunReader>, Arc<PackedRun>, Range<u64>),
+    /// The same for a cell of a stripe that may be read as a whole.
+    Cell(
+        Arc<RunReader>,
+        Arc<PackedRun>,
+        Range<u64>,
+        Box<(Arc<Stripe>, FragmentRange)>,
+    ),
 }
 
 type Steps = Box<dyn Iterator<Item = Step> + Send>;
@@ -109,11 +117,19 @@ async fn steps(
             return Err(KvError::Damaged(format!("an extent exceeds {}", at.pack.id)).into());
         }
         reader.check_available(&group, &at, &wanted).await?;
-        return Ok(Box::new(parts.map(move |part| {
+        let decodes = reader.drives.saves_transfers_by_decoding(&at.pack);
+        let parts = in_stripes(parts, at.pack.layout.scheme.data());
+        return Ok(Box::new(parts.map(move |(part, stripe)| {
             let start = next;
             next += part.wanted.len() as u64;
-            let at = reader.packed().unwrap_or_else(|| at.clone());
-            Step::Packed(reader.clone(), at, start..next)
+            let now = reader.packed().unwrap_or_else(|| at.clone());
+            // After a move, the parts no longer describe the run's location.
+            match stripe.filter(|_| decodes && Arc::ptr_eq(&now, &at)) {
+                Some(stripe) => {
+                    Step::Cell(reader.clone(), now, start..next, Box::new((stripe, part)))
+                }
+                None => Step::Packed(reader.clone(), now, start..next),
+            }
         })));
     }
     let ChunkRun {
@@ -145,6 +161,14 @@ async fn read(group: &Group, step: Step, source: ReadSource) -> Result<Bytes, Re
         Step::Inline(Extent::Chunks { .. }) => Ok(Bytes::new()),
         Step::Frame(reader, piece) => frame_or_packed(group, &reader, &piece, source).await,
         Step::Packed(reader, at, wanted) => Box::pin(reader.read(group, at, wanted)).await,
+        Step::Cell(reader, at, wanted, cell) => {
+            let (stripe, part) = &*cell;
+            let bytes = Box::pin(stripe.read(&reader.drives, &at.pack, part)).await;
+            match bytes {
+                Some(bytes) => Ok(bytes),
+                None => Box::pin(reader.read(group, at, wanted)).await,
+            }
+        }
     }
 }
 
@@ -308,6 +332,28 @@ async fn read_permit(
     }
 }
 
+/// Waits until a step may run. `shared` is `None` if the stream must not use that budget.
+async fn admit(
+    step: &Step,
+    own: Arc<Semaphore>,
+    shared: Option<Arc<Semaphore>>,
+) -> Option<OwnedSemaphorePermit> {
+    let (at, (stripe, _)) = match step {
+        Step::Cell(_, at, _, cell) => (at, &**cell),
+        Step::Packed(..) => return read_permit(own, shared).await,
+        Step::Inline(_) | Step::Frame(..) => return read_permit(own, None).await,
+    };
+    if stripe.is_admitted() == Some(true) {
+        return None;
+    }
+    let permit = read_permit(own, None).await;
+    if stripe.is_admitted().is_none() {
+        let cells = at.pack.layout.scheme.data() as u32;
+        stripe.admit(shared.and_then(|shared| shared.try_acquire_many_owned(cells).ok()));
+    }
+    permit
+}
+
 /// Streams the bytes of these extents sequentially. `source` applies to loose frames on this node.
 pub fn content(
     drives: Arc<Drives>,
@@ -337,10 +383,16 @@ pub(crate) fn throttled_content(
         .map_ok(|steps| stream::iter(steps.map(Ok::<Step, ReadItemError>)))
         .try_flatten()
         .then(move |step| {
-            let may_share = matches!(step, Ok(Step::Packed(..)))
+            let may_share = matches!(step, Ok(Step::Packed(..) | Step::Cell(..)))
                 && !is_throttled.as_ref().is_some_and(|check| check());
-            let shared = may_share.then(|| shared.clone());
-            read_permit(own.clone(), shared).map(|permit| (step, permit))
+            let (own, shared) = (own.clone(), may_share.then(|| shared.clone()));
+            async move {
+                let permit = match &step {
+                    Ok(step) => admit(step, own, shared).await,
+                    Err(_) => None,
+                };
+                (step, permit)
+            }
         });
     let reads = steps.map(move |(step, permit)| {
         let group = group.clone();

@@ -4,6 +4,8 @@
 //! Always true:
 //! * at most `WINDOW` frames of a body are waiting for a majority, and all bodies together stay
 //!   within the log's byte limit. A slow disk slows the client down instead of filling memory;
+//! * without other replicas, a frame leaves the window once it is written, and the frames of a body
+//!   share few fsyncs. All are durable before `flush` returns;
 //! * frames shrink as the number of concurrent bodies grows, so a thousand slow clients do not hold
 //!   a thousand MiB;
 //! * nothing is visible yet: the frames belong to an open stage, and only a claim turns them into
@@ -13,24 +15,26 @@
 //!
 //! Elsewhere: which replica gets which frame (`replicate`), opening and claiming a stage (`kv`).
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use minikv_base::env::task;
+use futures::{FutureExt, StreamExt};
+use minikv_base::env::{clock, task};
 use minikv_base::ids::{StageId, VShard};
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::content::ChunkRun;
 use minikv_base::types::{KvError, Staged};
 use minikv_state::command::Evidence;
 use minikv_state::entry;
-use minikv_storage::log::Stream;
+use minikv_storage::log::{Permit, Stream};
 
-use super::replicate::Replicator;
+use super::replicate::{LocalCopy, Replicator};
 use crate::group::Group;
+use crate::group::propose::DISK_CHECK_INTERVAL;
 use crate::store::frames::{ChunkLayout, FRAME, FrameBuilder, FrameIndex};
 use crate::store::{LocalStore, log_failed};
 
@@ -92,6 +96,8 @@ pub(crate) struct Stager {
     replicator: Option<Replicator>,
     /// Frames that are not on a majority yet.
     under_way: FuturesUnordered<BoxFuture<'static, Result<(), KvError>>>,
+    /// Whether some of those wait for an fsync that has to be requested.
+    has_deferred: bool,
     /// Whether the stage is still open, that is, neither finished nor abandoned.
     is_open: bool,
     _arriving: ActiveUploadGuard,
@@ -125,6 +131,7 @@ impl Stager {
             extend,
             cutter: FrameBuilder::new(cut),
             under_way: FuturesUnordered::new(),
+            has_deferred: false,
             is_open: true,
         })
     }
@@ -166,7 +173,8 @@ impl Stager {
         self.admit(self.taken() + bytes.len() as u64).await?;
         while !bytes.is_empty() {
             if let Some((at, frame)) = self.cutter.take(&mut bytes) {
-                self.send(at, frame).await?;
+                let expects_more = self.taken() < self.opened.reserved;
+                self.send(at, frame, expects_more).await?;
             }
         }
         Ok(())
@@ -185,21 +193,53 @@ impl Stager {
         Ok(())
     }
 
-    fn send(&mut self, at: FrameIndex, frame: Bytes) -> BoxFuture<'_, Result<(), KvError>> {
+    fn send(
+        &mut self,
+        at: FrameIndex,
+        frame: Bytes,
+        expects_more: bool,
+    ) -> BoxFuture<'_, Result<(), KvError>> {
         Box::pin(async move {
-            while self.under_way.len() >= WINDOW {
+            if self
+                .replicator
+                .as_ref()
+                .is_some_and(Replicator::is_local_only)
+            {
+                self.has_deferred |= expects_more;
+                while let Some(Some(settled)) = self.under_way.next().now_or_never() {
+                    settled?;
+                }
+            }
+            while !self.has_deferred && self.under_way.len() >= WINDOW {
                 self.settle_one().await?;
             }
-            let group = Some(self.opened.group.id);
-            let admitted = self.store.log.admit(Stream::Blob, frame.len());
-            let permit = steps::waits(WaitStep::Room, group, admitted).await;
-            let permit = permit.map_err(log_failed)?;
+            let group = &self.opened.group;
+            let admitted = admit_locally(group, frame.len());
+            let local = match steps::waits(WaitStep::Room, Some(group.id), admitted).await? {
+                Some(permit) if self.has_deferred => LocalCopy::Deferred(permit),
+                Some(permit) => LocalCopy::Synced(permit),
+                None => LocalCopy::Skipped,
+            };
             if let Some(replicator) = &self.replicator {
-                let sent = replicator.send(at, frame, permit).await;
+                let sent = replicator.send(at, frame, local);
+                let sent = steps::waits(WaitStep::Stage, Some(group.id), sent).await;
                 self.under_way.push(sent);
             }
             Ok(())
         })
+    }
+
+    async fn sync_deferred(&mut self) {
+        if std::mem::take(&mut self.has_deferred)
+            && let Some(replicator) = &self.replicator
+        {
+            steps::waits(
+                WaitStep::Stage,
+                Some(self.opened.group.id),
+                replicator.sync(),
+            )
+            .await;
+        }
     }
 
     async fn settle_one(&mut self) -> Result<(), KvError> {
@@ -213,8 +253,9 @@ impl Stager {
     /// Ends the body and waits until every frame is durable on a majority.
     pub(crate) async fn flush(&mut self) -> Result<(), KvError> {
         if let Some((at, frame)) = self.cutter.rest() {
-            self.send(at, frame).await?;
+            self.send(at, frame, false).await?;
         }
+        self.sync_deferred().await;
         while !self.under_way.is_empty() {
             self.settle_one().await?;
         }
@@ -262,6 +303,7 @@ impl Stager {
     /// Abandons a body that will not be completed.
     pub async fn abandon(mut self) {
         self.is_open = false;
+        self.sync_deferred().await;
         while !self.under_way.is_empty() {
             let _ = self.settle_one().await;
         }
@@ -283,11 +325,26 @@ impl Drop for Stager {
         let group = self.opened.group.clone();
         let (vshard, stage) = (self.opened.vshard, self.opened.stage);
         let mut under_way = std::mem::take(&mut self.under_way);
+        if self.has_deferred {
+            group.log.request_frame_sync();
+        }
         task::spawn(async move {
             while under_way.next().await.is_some() {}
             end_and_abandon(&group, vshard, stage).await;
         });
     }
+}
+
+/// Waits until this node's log has capacity for a frame. `None`: its disk is stalled, and the other
+/// replicas can do without it.
+async fn admit_locally(group: &Group, len: usize) -> Result<Option<Permit>, KvError> {
+    let mut admitted = pin!(group.log.admit(Stream::Blob, len));
+    while !group.bypasses_stalled_disk() {
+        if let Ok(permit) = clock::timeout(DISK_CHECK_INTERVAL, &mut admitted).await {
+            return permit.map(Some).map_err(log_failed);
+        }
+    }
+    Ok(None)
 }
 
 /// Cleans up a stage whose writer is gone.

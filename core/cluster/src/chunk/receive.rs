@@ -1,9 +1,9 @@
 //! Stores a frame on this node, for a local or remote request.
 //!
 //! Always true:
-//! * a frame is accepted only for a stage that is open according to this node's own rows. If the
-//!   stage ends while the frame is being written, its location is not recorded. Otherwise a late
-//!   frame from an abandoned request would stay forever;
+//! * a frame is accepted only for a stage that is open according to this node's own rows, or for a
+//!   claimed run that this node is waiting for. If the stage or run is dropped while the frame is being
+//!   written, its location is not recorded. Otherwise a late frame would stay forever;
 //! * "stored" is returned after the fsync, together with this replica's *life*: the index of the
 //!   entry that made it a member, according to its own rows. Within one life, a node removes
 //!   nothing that its group references. If the life were not reported, a frame that this node
@@ -26,6 +26,7 @@ use minikv_storage::log::{Frame, Permit, Stream, WriteKind};
 
 use crate::group::Group;
 use crate::store::WriteFrameError;
+use crate::store::stage_watch::StageWatch;
 
 /// How long to wait for this node to apply the entry that opened the stage.
 pub(crate) const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,7 +38,34 @@ pub(crate) async fn store_frame(
     frame: Frame,
     permit: Permit,
 ) -> Result<u64, WriteFrameError> {
-    let stage = frame.chunk.stage;
+    let (watched, life) = admit_frame(group, frame.chunk).await?;
+    let store = &group.replica.store;
+    minikv_base::planted!("frame-acknowledged-before-fsync" => {
+        write_later(store.clone(), frame, watched, permit);
+        return Ok(life);
+    });
+    let kept = store.write_frame(frame, &watched).await;
+    drop(permit);
+    kept.map(|()| life)
+}
+
+/// Like `store_frame`, but waits for a later fsync. See `Log::append_frame_deferred`.
+pub(super) async fn store_frame_deferred(
+    group: &Group,
+    frame: Frame,
+    until_written: Box<dyn Send>,
+) -> Result<u64, WriteFrameError> {
+    let (watched, life) = admit_frame(group, frame.chunk).await?;
+    let kept = group
+        .replica
+        .store
+        .write_frame_deferred(frame, &watched, until_written);
+    kept.await.map(|()| life)
+}
+
+/// Checks that a frame of this chunk may be written. Returns a watch on its stage, and this replica's life.
+async fn admit_frame(group: &Group, chunk: ChunkId) -> Result<(StageWatch, u64), WriteFrameError> {
+    let stage = chunk.stage;
     let replica = &group.replica;
     replica.store.repair_budget.note_request();
     // Each replica checks its own disk. A full disk does not block writes as long as the others
@@ -52,20 +80,15 @@ pub(crate) async fn store_frame(
     group.wait_until_applied(needed, APPLY_TIMEOUT).await?;
     let watched = replica.stage_watches.watch(stage);
     let view = replica.view();
-    let open = read::stage(&*view, frame.chunk.vshard, stage).map_err(unreadable)?;
+    let open = read::stage(&*view, chunk.vshard, stage).map_err(unreadable)?;
     let life = read::member_since(&*view, replica.node.0).map_err(unreadable)?;
     drop(view);
     let is_open = minikv_base::planted!("frames-of-closed-stages-taken", true, open.is_some());
-    if !is_open {
+    // A claim needs only a majority. Rejecting the late copies would send them over a slow link twice.
+    if !is_open && !watched.is_claimed(&chunk) {
         return Err(WriteFrameError::Closed);
     }
-    minikv_base::planted!("frame-acknowledged-before-fsync" => {
-        write_later(replica.store.clone(), frame, watched, permit);
-        return Ok(life);
-    });
-    let kept = replica.store.write_frame(frame, &watched).await;
-    drop(permit);
-    kept.map(|()| life)
+    Ok((watched, life))
 }
 
 /// Handles a frame sent by another node.
@@ -95,6 +118,21 @@ async fn store_checked(group: &Group, asked: peer::StoreFrame) -> Result<u64, Wr
     let (chunk, frame) = named(asked.name.as_ref()).map_err(malformed)?;
     if chunk.stage.group != group.id || crc64(&asked.bytes) != asked.crc64 {
         return Err(malformed(Malformed("frame")));
+    }
+    // On a slow link, the entry that opened the stage may be far behind the frame. Giving up would only
+    // make the sender repeat the frame.
+    if group.replica.applied() < chunk.stage.index
+        && let Some(raft) = group.raft()
+    {
+        let applied = raft.wait_until_applied(chunk.stage.index, Duration::MAX);
+        let applied = raft.unless_silent(APPLY_TIMEOUT, applied).await;
+        if !matches!(applied, Ok(Ok(()))) {
+            return Err(KvError::Unavailable(format!(
+                "{} has not caught up on this node",
+                group.id
+            ))
+            .into());
+        }
     }
     let log = &group.replica.store.log;
     let permit = log.admit(Stream::Blob, asked.bytes.len()).await;
@@ -136,7 +174,7 @@ pub(super) fn name_of(chunk: &ChunkId, frame: u32) -> peer::FrameName {
 fn write_later(
     store: std::sync::Arc<crate::store::LocalStore>,
     frame: Frame,
-    watched: crate::store::stage_watch::StageWatch,
+    watched: StageWatch,
     permit: Permit,
 ) {
     minikv_base::env::task::spawn(async move {

@@ -49,6 +49,7 @@ use super::tally::join;
 use super::window::{Window, WindowSlot};
 use crate::group::Group;
 use crate::group::laggards::WaitPolicy;
+use crate::group::propose::DISK_STALLED;
 use crate::replica::peers::PeerError;
 use crate::store;
 use crate::store::WriteFrameError;
@@ -66,6 +67,18 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const LANE_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long to wait at the end of a body for replicas that are slower than the majority.
 const SLOWEST_TIMEOUT: Duration = Duration::from_millis(100);
+/// The default timeout of the AWS SDKs.
+const MAX_BACKLOG: Duration = Duration::from_secs(60);
+
+/// How this node writes its own copy of a frame.
+pub(super) enum LocalCopy {
+    /// With an fsync of its own batch.
+    Synced(Permit),
+    /// With a later fsync (`Replicator::sync`). The frame leaves memory once it is written.
+    Deferred(Permit),
+    /// Not at all, because the disk is stalled.
+    Skipped,
+}
 
 /// The members of a group, according to this node's copy of its rows.
 async fn membership(group: &Group) -> Result<ChunkMembers, KvError> {
@@ -98,7 +111,8 @@ impl Replicator {
         if !group.is_older_than_answers() {
             // Wait for the entry that opened the stage, so that the local rows show the membership
             // as of that entry or later.
-            let applied = group.wait_until_applied(stage.index, receive::APPLY_TIMEOUT);
+            let timeout = receive::APPLY_TIMEOUT * u32::from(!group.bypasses_stalled_disk());
+            let applied = group.wait_until_applied(stage.index, timeout);
             match (applied.await, group.others()) {
                 // The local replica is lagging or has left the group, so read the rows from another
                 // node.
@@ -125,13 +139,27 @@ impl Replicator {
         })
     }
 
+    /// Whether this node has the group's only replica.
+    pub(super) fn is_local_only(&self) -> bool {
+        self.membership
+            .receivers()
+            .keys()
+            .eq([&self.group.replica.node.0])
+    }
+
+    /// Starts the fsync of the deferred frames, once they are written.
+    pub(super) async fn sync(&self) {
+        self.window.all_slots_free().await;
+        self.group.log.request_frame_sync();
+    }
+
     /// Sends a frame to the replicas, after waiting for free slots in their windows. The returned
     /// future resolves when a majority has the frame.
     pub(super) async fn send(
         &self,
         at: FrameIndex,
         bytes: Bytes,
-        permit: Permit,
+        local: LocalCopy,
     ) -> BoxFuture<'static, Result<(), KvError>> {
         let enough_of = |nodes: &BTreeSet<u64>| self.membership.is_quorum(nodes);
         let patience = |node, is_behind| {
@@ -158,7 +186,7 @@ impl Replicator {
             stage: self.stage,
             ordinal: at.chunk,
         };
-        let mut permit = Some(permit);
+        let mut local = Some(local);
         let checksum = FrameChecksum::default();
         let copies: FuturesUnordered<_> = places
             .into_iter()
@@ -169,7 +197,7 @@ impl Replicator {
                     bytes: bytes.clone(),
                 };
                 let here = place.node() == self.group.replica.node;
-                self.copy(place, frame, checksum.clone(), permit.take_if(|_| here))
+                self.copy(place, frame, checksum.clone(), local.take_if(|_| here))
             })
             .collect();
         let (here, membership) = (self.group.replica.node, self.membership.clone());
@@ -186,15 +214,24 @@ impl Replicator {
     /// client disconnects.
     fn copy(
         &self,
-        place: WindowSlot,
+        mut place: WindowSlot,
         frame: Frame,
         checksum: FrameChecksum,
-        permit: Option<Permit>,
+        local: Option<LocalCopy>,
     ) -> JoinHandle<(NodeId, Result<u64, WriteFrameError>)> {
         let (group, node, ended) = (self.group.clone(), place.node(), self.ended.clone());
         task::spawn(async move {
-            let stored = match permit {
-                Some(permit) => receive::store_frame(&group, frame, permit).await,
+            let stored = match local {
+                Some(LocalCopy::Synced(permit)) => {
+                    receive::store_frame(&group, frame, permit).await
+                }
+                Some(LocalCopy::Deferred(permit)) => {
+                    receive::store_frame_deferred(&group, frame, Box::new((permit, place.detach())))
+                        .await
+                }
+                Some(LocalCopy::Skipped) => {
+                    Err(KvError::Unavailable(DISK_STALLED.to_owned()).into())
+                }
                 None => {
                     let checksum = *checksum.get_or_init(|| crc64(&frame.bytes));
                     // Otherwise the copies of finished bodies would pile up for a slow replica.
@@ -213,6 +250,11 @@ impl Replicator {
     /// Called when all frames are on a majority. Waits briefly for the slowest replicas, then
     /// returns which replica holds which chunks.
     pub(super) async fn finish(self, run: &ChunkRun) -> Result<Vec<Copies>, KvError> {
+        // The majority that stored a frame first need not be the one that gets its whole chunk.
+        let has_quorum = |copies: &Copies| self.membership.has_quorum(&copies.holders);
+        self.window
+            .answered_until(|tally| tally.list().iter().all(has_quorum))
+            .await;
         let laggards = &self.group.pressure.laggards;
         let timeout_of = |node| match self.group.patience(node) {
             WaitPolicy::Usual => SLOWEST_TIMEOUT,
@@ -234,6 +276,29 @@ impl Replicator {
         );
         complete(&self.group, run, list).await
     }
+}
+
+/// Rejects an upload whose frames would reach no majority before its client gives up.
+pub(crate) fn check_backlog(group: &Group) -> Result<(), KvError> {
+    let Some(peers) = &group.peers else {
+        return Ok(());
+    };
+    let replicas = group.replica_nodes();
+    let is_overloaded = |node: &NodeId| peers.backlog(*node) > MAX_BACKLOG;
+    let Some(overloaded) = replicas.iter().find(|node| is_overloaded(node)) else {
+        return Ok(());
+    };
+    let usable = replicas
+        .iter()
+        .filter(|node| !is_overloaded(node) && is_responding(group, **node));
+    if 2 * usable.count() > replicas.len() {
+        return Ok(());
+    }
+    Err(KvError::SlowDown(format!(
+        "other uploads will occupy the link to node {} for more than {} seconds",
+        overloaded.0,
+        MAX_BACKLOG.as_secs()
+    )))
 }
 
 /// The CRC64 of a frame, computed once for all peers.

@@ -6,17 +6,16 @@
 //! ```
 //! Always true:
 //! * no replica has more frames in flight than it has slots;
-//! * a response is counted before its slot is freed, and then wakes the task that waits for all
-//!   responses;
-//! * frames skip a replica only while the others form a majority.
+//! * a response is counted before it wakes the task that waits for all responses;
+//! * frames skip a replica only while the others form a majority that gets the whole chunk.
 //!
 //! Elsewhere: sending the copies (`replicate`), the list built from the responses (`tally`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use futures::future::{Either, select};
+use futures::future::{Either, select, select_all};
 use minikv_base::env::sync::{Mutex, Notify};
 use minikv_base::ids::NodeId;
 use minikv_base::types::content::Copies;
@@ -32,6 +31,14 @@ struct ReplicaWindow {
     /// Whether the replica's last copy failed or its slots were full for too long. If so, frames do
     /// not wait for it.
     is_behind: AtomicBool,
+    /// The first chunk after the last one of which the replica has missed a frame.
+    whole_from: AtomicU32,
+}
+
+impl ReplicaWindow {
+    fn note_missed(&self, at: FrameIndex) {
+        self.whole_from.fetch_max(at.chunk + 1, Ordering::Relaxed);
+    }
 }
 
 /// The send window of one body. See the module documentation.
@@ -48,7 +55,7 @@ pub(super) struct WindowSlot {
     window: Arc<Window>,
     lane: usize,
     at: FrameIndex,
-    room: OwnedSemaphorePermit,
+    room: Option<OwnedSemaphorePermit>,
 }
 
 impl Window {
@@ -58,6 +65,7 @@ impl Window {
             node: NodeId(node),
             room: Arc::new(Semaphore::new(places)),
             is_behind: AtomicBool::default(),
+            whole_from: AtomicU32::default(),
         };
         Arc::new(Window {
             lanes: members.into_iter().map(lane).collect(),
@@ -100,32 +108,77 @@ impl Window {
                 }
             }
         }
-        for number in full {
-            let nodes = taken.iter().map(|(lane, _)| self.lanes[*lane].node.0);
-            if enough(&nodes.collect()) {
-                break;
-            }
+        while let Some(needed) = self.needed_among(&full, at, &enough) {
             // Every copy has a timeout, so a slot will become free.
-            if let Ok(room) = self.lanes[number].room.clone().acquire_owned().await {
-                taken.push((number, room));
-            }
+            let slots = needed
+                .iter()
+                .map(|number| Box::pin(self.lanes[*number].room.clone().acquire_owned()));
+            let (room, first, _) = select_all(slots).await;
+            full.retain(|number| *number != needed[first]);
+            taken.extend(room.ok().map(|room| (needed[first], room)));
         }
+        full.into_iter()
+            .for_each(|number| self.lanes[number].note_missed(at));
         self.tally.lock().sent(at, taken.len());
         let place = |(lane, room)| WindowSlot {
             window: self.clone(),
             lane,
             at,
-            room,
+            room: Some(room),
         };
         taken.into_iter().map(place).collect()
     }
 
+    /// The `full` replicas of which another one must get this frame. `None`: all may be skipped.
+    ///
+    /// A replica that lacks part of a chunk does not hold it. If frames alternated between replicas,
+    /// none would, and the chunk would have to be sent again.
+    fn needed_among(
+        &self,
+        full: &[usize],
+        at: FrameIndex,
+        enough: impl Fn(&BTreeSet<u64>) -> bool,
+    ) -> Option<Vec<usize>> {
+        if full.is_empty() {
+            return None;
+        }
+        let are_enough = |numbers: &[usize]| {
+            enough(
+                &numbers
+                    .iter()
+                    .map(|number| self.lanes[*number].node.0)
+                    .collect(),
+            )
+        };
+        let all: Vec<usize> = (0..self.lanes.len()).collect();
+        let mut whole = all.clone();
+        whole.retain(|number| self.lanes[*number].whole_from.load(Ordering::Relaxed) <= at.chunk);
+        let counted = if are_enough(&whole) { whole } else { all };
+        let (needed, taken): (Vec<usize>, Vec<usize>) = counted
+            .into_iter()
+            .partition(|number| full.contains(number));
+        (!needed.is_empty() && !are_enough(&taken)).then_some(needed)
+    }
+
+    /// Waits until no frame occupies a slot.
+    pub(super) async fn all_slots_free(&self) {
+        for lane in &self.lanes {
+            drop(lane.room.acquire_many(self.places as u32).await);
+        }
+    }
+
     /// Waits until no response is outstanding.
     pub(super) async fn all_answered(&self) {
+        self.answered_until(|_| false).await;
+    }
+
+    /// Waits until no response is outstanding, or those so far are enough.
+    pub(super) async fn answered_until(&self, are_enough: impl Fn(&Tally) -> bool) {
         loop {
             // Register before checking, so that a response in between is not missed.
             let answered = self.answered.notified();
-            if !self.tally.lock().is_waiting() {
+            let is_done = |tally: &Tally| !tally.is_waiting() || are_enough(tally);
+            if is_done(&self.tally.lock()) {
                 return;
             }
             answered.await;
@@ -151,6 +204,11 @@ impl WindowSlot {
         self.window.lanes[self.lane].node
     }
 
+    /// Lets the slot be freed before the response.
+    pub(super) fn detach(&mut self) -> Option<OwnedSemaphorePermit> {
+        self.room.take()
+    }
+
     /// Records that the replica stored the frame in the given life, or failed to (`None`).
     pub(super) fn answered(self, stored: Option<u64>) {
         let lane = &self.window.lanes[self.lane];
@@ -159,6 +217,9 @@ impl WindowSlot {
             .lock()
             .answered(self.at, lane.node.0, stored);
         lane.is_behind.store(stored.is_none(), Ordering::Relaxed);
+        if stored.is_none() {
+            lane.note_missed(self.at);
+        }
         self.window.answered.notify_waiters();
         drop(self.room);
     }

@@ -70,7 +70,7 @@ impl Group {
                 return Err(Refusal::Unsupported(too_new(needs)).into());
             }
             let began = clock::now();
-            let deadline = began + LEADER_TIMEOUT;
+            let mut deadline = began + LEADER_TIMEOUT;
             let mut only_once = true;
             let mut asked = None;
             loop {
@@ -90,6 +90,7 @@ impl Group {
                     place.filter(|_| only_once),
                     place
                 );
+                let attempt_began = clock::now();
                 let attempt = match (leader, &raft) {
                     (None, _) => Attempt::NotProposed("no leader is known".to_owned()),
                     (Some(leader), Some(raft)) if leader == self.replica.node => {
@@ -126,6 +127,8 @@ impl Group {
                         why
                     }
                 };
+                // An attempt takes longer than its timeout only while a link is busy.
+                deadline += attempt_began.elapsed().saturating_sub(COMMIT_TIMEOUT);
                 if clock::now() >= deadline {
                     let why = format!("{}: {why}", self.id);
                     return Err(if is_busy && only_once {

@@ -13,7 +13,7 @@ use minikv_proto::peer::{self, ask, reply};
 use parking_lot::Mutex;
 
 use crate::replica::SnapshotError;
-use crate::replica::peers::Peers;
+use crate::replica::peers::{LinkDelay, Peers};
 use crate::replica::snapshot_sender::SnapshotSource;
 
 /// Timeout for one piece, or one batch of payloads.
@@ -31,8 +31,8 @@ pub(crate) struct LeaderCheckpoint {
     pub from: NodeId,
     group: GroupId,
     pub checkpoint: u64,
-    /// When the pending request was first sent.
-    waiting_since: Mutex<Option<Instant>>,
+    /// When the pending request was first sent, and how much the link has delayed it.
+    waiting_since: Mutex<Option<(Instant, LinkDelay)>>,
 }
 
 impl LeaderCheckpoint {
@@ -53,9 +53,15 @@ impl LeaderCheckpoint {
 
     /// Whether the sender has stopped responding.
     pub(super) fn is_stalled(&self) -> bool {
-        self.waiting_since
-            .lock()
-            .is_some_and(|since| since.elapsed() > STALLED_AFTER)
+        self.silence() > STALLED_AFTER
+    }
+
+    /// How long the pending request has waited on an idle link.
+    fn silence(&self) -> Duration {
+        let waiting = self.waiting_since.lock();
+        waiting.as_ref().map_or(Duration::ZERO, |(since, delay)| {
+            since.elapsed().saturating_sub(delay.get())
+        })
     }
 
     /// Retries until the leader responds, reports that the checkpoint is gone, or `LEADER_TIMEOUT`
@@ -65,8 +71,9 @@ impl LeaderCheckpoint {
         what: ask::What,
         decode: impl Fn(reply::What) -> Option<T>,
     ) -> Result<T, SnapshotError> {
-        *self.waiting_since.lock() = Some(clock::now());
-        let deadline = clock::now() + LEADER_TIMEOUT;
+        let link = || LinkDelay::new(Some(self.peers.clone()), [self.from]);
+        *self.waiting_since.lock() = Some((clock::now(), link()));
+        let (deadline, delay) = (clock::now() + LEADER_TIMEOUT, link());
         loop {
             let asked = self
                 .peers
@@ -86,7 +93,7 @@ impl LeaderCheckpoint {
                 },
                 Err(error) => error.into(),
             };
-            if clock::now() >= deadline {
+            if clock::now() >= deadline + delay.get() {
                 return Err(error);
             }
             clock::sleep(RETRY_DELAY).await;

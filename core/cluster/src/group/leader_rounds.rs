@@ -8,6 +8,7 @@
 //! * a round waits for half of a recent commit's time, and at most `MAX_WAIT`.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ const MAX_ENTRY_BYTES: usize = 12 << 10;
 /// How long entries are collected after an overlap.
 const BUSY_FOR: Duration = Duration::from_millis(200);
 /// How long a leader may take to commit and apply a command, allowing for the slowest disk of a majority.
+/// The time in which its links are busy does not count.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `None` after `COMMIT_TIMEOUT`.
@@ -92,7 +94,7 @@ impl LeaderRounds {
         {
             return Box::pin(self.write_shared(group, raft, command, session)).await;
         }
-        clock::timeout(COMMIT_TIMEOUT, raft.write(command))
+        raft.unless_silent(COMMIT_TIMEOUT, pin!(raft.write(command)))
             .await
             .ok()
     }
@@ -148,7 +150,9 @@ impl LeaderRounds {
 
     async fn commit(&self, group: GroupId, raft: &RaftHandle, command: Command) -> Outcome {
         let began = clock::now();
-        let outcome = clock::timeout(COMMIT_TIMEOUT, raft.write(command)).await;
+        let outcome = raft
+            .unless_silent(COMMIT_TIMEOUT, pin!(raft.write(command)))
+            .await;
         self.update(group, |traffic| traffic.commit_time = began.elapsed());
         outcome.ok()
     }

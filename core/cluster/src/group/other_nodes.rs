@@ -180,6 +180,15 @@ impl Group {
         _ = self.others.set(others);
     }
 
+    /// The nodes that have the group's voting replicas, as far as this node knows.
+    pub(crate) fn replica_nodes(&self) -> Vec<NodeId> {
+        match (self.raft().filter(|_| !self.is_remote()), self.others()) {
+            (Some(raft), _) => raft.voters().pop().into_iter().flatten().collect(),
+            (None, Some(others)) => others.placed(self.id),
+            (None, None) => Vec::new(),
+        }
+    }
+
     /// Whether this node has no replica of the group, or is dropping it.
     pub fn is_remote(&self) -> bool {
         let others = self.others.get();

@@ -39,7 +39,7 @@ use crate::replica::peers::PeerFailure;
 /// How long a command may take to find a leader.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a command that is waiting for its result checks whether the disk is stalled.
-const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay between two attempts while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long the leader of several replicas waits for capacity in its log. Shorter than its peers'
@@ -47,7 +47,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const LOG_ROOM_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long to allow for another node to become leader after this node's disk fills up.
 const HANDED_OVER_WITHIN: Duration = Duration::from_secs(2);
-const DISK_STALLED: &str = "the disk is stalled: fsync is not completing";
+pub(crate) const DISK_STALLED: &str = "the disk is stalled: fsync is not completing";
 
 /// A sequence number in this process's session, reserved before the command is built because the
 /// command contains it.
@@ -164,12 +164,17 @@ impl Group {
 
     /// Decides whether a command of this node may be proposed, and waits for its permit.
     async fn admit(&self, kind: WriteKind, bytes: usize) -> Result<Permit, KvError> {
-        self.may_propose()?;
+        let bypasses_disk = self.bypasses_stalled_disk();
+        if !bypasses_disk {
+            self.may_propose()?;
+        }
         if self.peers.is_none() {
             self.check_room(kind)?;
         }
         let admitted = async {
-            self.pressure.wait().await;
+            if !bypasses_disk {
+                self.pressure.wait().await;
+            }
             match &self.peers {
                 None => self.log.admit(Stream::Meta, bytes).await,
                 Some(_) => self.log.admit_command(bytes).await,
@@ -192,6 +197,15 @@ impl Group {
                 PeerFailure::LogBusy.to_wire(self.replica.node),
             )),
         }
+    }
+
+    /// Whether this node's disk is stalled, and the other replicas can serve its clients without it.
+    pub(crate) fn bypasses_stalled_disk(&self) -> bool {
+        self.peers.is_some()
+            && self.log.is_stalled()
+            && (self.is_remote()
+                || (matches!(self.status(), MemberStatus::Serving { .. })
+                    && self.raft().is_some_and(|raft| raft.status().voters > 2)))
     }
 
     /// Whether commands may be proposed now.

@@ -24,16 +24,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::{random, task};
+use minikv_base::ids::NodeId;
 use minikv_base::types::KvError;
 use minikv_proto::peer;
 use minikv_storage::engine::{EngineError, View, unreadable};
 use parking_lot::Mutex;
 
 use super::Group;
+use crate::replica::peers::LinkDelay;
 
 /// The approximate size of one response.
 pub const ANSWER_BYTES: usize = 1 << 20;
-/// A view is held for this long after the last request. A reader that takes longer starts over.
+/// A view is held for this long after the last request, not counting the time in which the link to its
+/// reader is busy. A reader that takes longer starts over.
 const HOLD_FOR: Duration = Duration::from_secs(3);
 /// The maximum number of held views. Beyond it, the least recently used view is dropped and its
 /// reader starts over.
@@ -46,10 +49,12 @@ pub(crate) struct HeldViews(Mutex<BTreeMap<u64, Held>>);
 struct Held {
     view: Arc<dyn View>,
     last_asked: Instant,
+    /// On the link to the reader, since the last request.
+    delay: LinkDelay,
 }
 
 impl HeldViews {
-    fn hold(self: &Arc<Self>, view: Arc<dyn View>) -> u64 {
+    fn hold(self: &Arc<Self>, view: Arc<dyn View>, delay: LinkDelay) -> u64 {
         // ID 0 requests a new view.
         let id = random::u64().max(1);
         let last_asked = clock::now();
@@ -58,7 +63,14 @@ impl HeldViews {
         let oldest = oldest.map(|(oldest, _)| *oldest);
         let dropped = oldest.filter(|_| held.len() >= MAX_HELD);
         let dropped = dropped.and_then(|oldest| held.remove(&oldest));
-        held.insert(id, Held { view, last_asked });
+        held.insert(
+            id,
+            Held {
+                view,
+                last_asked,
+                delay,
+            },
+        );
         // Release the lock before dropping the evicted view, because dropping a view can close
         // files.
         drop(held);
@@ -67,10 +79,10 @@ impl HeldViews {
         id
     }
 
-    fn find(&self, id: u64) -> Option<Arc<dyn View>> {
+    fn find(&self, id: u64, delay: LinkDelay) -> Option<Arc<dyn View>> {
         let mut held = self.0.lock();
         let held = held.get_mut(&id)?;
-        held.last_asked = clock::now();
+        (held.last_asked, held.delay) = (clock::now(), delay);
         Some(held.view.clone())
     }
 
@@ -78,7 +90,8 @@ impl HeldViews {
     /// already gone.
     fn time_left(&self, id: u64) -> Option<Duration> {
         let mut held = self.0.lock();
-        let since = clock::now() - held.get(&id)?.last_asked;
+        let view = held.get(&id)?;
+        let since = view.last_asked.elapsed().saturating_sub(view.delay.get());
         let dropped = (since >= HOLD_FOR).then(|| held.remove(&id));
         drop(held);
         match dropped {
@@ -97,18 +110,23 @@ async fn drop_in_time(views: Weak<HeldViews>, id: u64) {
 
 impl Group {
     /// Serves a request for rows from a node without a replica.
-    pub async fn rows_for_peer(&self, asked: peer::Rows) -> peer::RowsAre {
+    pub async fn rows_for_peer(&self, from: NodeId, asked: peer::Rows) -> peer::RowsAre {
         self.replica.store.repair_budget.note_request();
-        let rows = self.rows_of_one_view(asked).await;
+        let rows = self.rows_of_one_view(from, asked).await;
         rows.unwrap_or_else(|error| peer::RowsAre {
             refused: error.to_string(),
             ..peer::RowsAre::default()
         })
     }
 
-    async fn rows_of_one_view(&self, asked: peer::Rows) -> Result<peer::RowsAre, KvError> {
+    async fn rows_of_one_view(
+        &self,
+        from: NodeId,
+        asked: peer::Rows,
+    ) -> Result<peer::RowsAre, KvError> {
+        let delay = || LinkDelay::new(self.peers.clone(), [from]);
         if asked.moment != 0 {
-            let view = self.read_views.find(asked.moment);
+            let view = self.read_views.find(asked.moment, delay());
             let gone = || KvError::Unavailable("the read view has expired".to_owned());
             let answer = rows_of(&*view.ok_or_else(gone)?, &asked).map_err(unreadable)?;
             return Ok(peer::RowsAre {
@@ -121,7 +139,7 @@ impl Group {
         let RowsResponse { mut rows, is_full } = rows_of(&*view, &asked).map_err(unreadable)?;
         rows.applied = self.replica.applied();
         if is_full {
-            rows.moment = self.read_views.hold(Arc::from(view));
+            rows.moment = self.read_views.hold(Arc::from(view), delay());
         }
         Ok(rows)
     }
@@ -187,6 +205,10 @@ mod tests {
 
     use super::*;
 
+    fn no_delay() -> LinkDelay {
+        LinkDelay::new(None, [])
+    }
+
     struct Nothing;
 
     impl View for Nothing {
@@ -205,12 +227,15 @@ mod tests {
     fn view_is_held_until_it_is_no_longer_used() {
         run(1, async {
             let views = Arc::new(HeldViews::default());
-            let id = views.hold(Arc::new(Nothing));
+            let id = views.hold(Arc::new(Nothing), no_delay());
             for _ in 0..10 {
                 clock::sleep(HOLD_FOR * 9 / 10).await;
-                assert!(views.find(id).is_some());
+                assert!(views.find(id, no_delay()).is_some());
             }
-            assert!(views.find(id + 1).is_none(), "an ID from before a restart");
+            assert!(
+                views.find(id + 1, no_delay()).is_none(),
+                "an ID from before a restart"
+            );
             clock::sleep(HOLD_FOR * 11 / 10).await;
             assert!(views.0.lock().is_empty());
         });
@@ -223,14 +248,14 @@ mod tests {
             let views = Arc::new(HeldViews::default());
             let mut held = Vec::new();
             for _ in 0..MAX_HELD {
-                held.push(views.hold(Arc::new(Nothing)));
+                held.push(views.hold(Arc::new(Nothing), no_delay()));
                 clock::sleep(Duration::from_millis(1)).await;
             }
-            assert!(views.find(held[0]).is_some());
-            views.hold(Arc::new(Nothing));
+            assert!(views.find(held[0], no_delay()).is_some());
+            views.hold(Arc::new(Nothing), no_delay());
             assert_eq!(views.0.lock().len(), MAX_HELD);
-            assert!(views.find(held[0]).is_some());
-            assert!(views.find(held[1]).is_none());
+            assert!(views.find(held[0], no_delay()).is_some());
+            assert!(views.find(held[1], no_delay()).is_none());
         });
     }
 }

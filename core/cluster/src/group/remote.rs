@@ -32,7 +32,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{BoxFuture, Either, select};
 use futures::stream::FuturesUnordered;
-use minikv_base::env::clock;
+use minikv_base::env::{clock, transit};
 use minikv_base::ids::NodeId;
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::KvError;
@@ -48,11 +48,11 @@ use minikv_storage::engine::{
 use super::Group;
 use super::other_nodes::OtherNodes;
 use super::remote_rows::{MissingRows, RemoteRows};
-use crate::replica::peers::{PeerError, Peers};
+use crate::replica::peers::{LinkDelay, PeerError, Peers};
 
 /// How long to wait for the local replica before also trying other nodes.
 const HERE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a read may take to find a responsive replica.
+/// How long a read may take to find a responsive replica, not counting the time in which a link is busy.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for one response. The replica may have to wait for a leader.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -271,17 +271,21 @@ impl Group {
         // The nodes that have not responded yet.
         let mut silent = BTreeSet::new();
         let mut hedge = None;
-        while clock::now() < deadline {
+        let mut links = LinkDelay::new(self.peers.clone(), []);
+        let mut delay = Duration::ZERO;
+        while clock::now() < deadline + delay {
             if let Some(node) = others.next_besides(self.id, &silent) {
+                links.add(node);
                 let answer = ask(node);
                 silent.insert(node);
                 asked.push(async move { (node, answer.await) });
             }
             let next = {
                 let may_ask_another = pin!(async {
-                    clock::sleep(NEXT_AFTER).await;
+                    let added_delay = || links.get().saturating_sub(delay);
+                    transit::sleep_until(clock::now() + NEXT_AFTER, added_delay).await;
                     if hedge.is_none() {
-                        hedge = clock::timeout_at(deadline, others.hedges.acquire())
+                        hedge = clock::timeout_at(deadline + links.get(), others.hedges.acquire())
                             .await
                             .ok();
                     }
@@ -291,6 +295,9 @@ impl Group {
                     Either::Right(_) => None,
                 }
             };
+            if !matches!(next, Some((_, Ok(Ok(_))))) {
+                delay = links.get();
+            }
             let Some((node, answer)) = next else {
                 // Route other reads away from the unresponsive nodes too, so that they do not wait
                 // for them.

@@ -23,8 +23,10 @@ use super::Kv;
 use super::objects::unexpected;
 use super::plan::{CommandOutcome, CommandPlan};
 use crate::chunk::put::{Extend, Stager, WritableStage, abandon, chunk_size};
+use crate::chunk::replicate::check_backlog;
 use crate::chunk::route::{DirectPlan, RoutedStager};
 use crate::pack::lease_command;
+use crate::shard::spare_stages;
 
 /// The initial reservation for a body without a declared length. It is extended as the body grows.
 const FIRST_RESERVE: u64 = 4 << 20;
@@ -234,12 +236,7 @@ impl Kv {
     /// its body is sent. Stale rows do no harm here, because the claim checks the quota again.
     fn take_spare_stage(&self, plan: &CommandPlan<'_>) -> Result<Option<StageId>, KvError> {
         let (router, group) = (self.router(), &plan.route.group);
-        if self.cluster_version() < SPARE_STAGES
-            || group.is_remote()
-            || group.has_unreadable_rows()
-            || group.may_propose().is_err()
-            || !group.log.room().admits(WriteKind::Ordinary)
-        {
+        if self.cluster_version() < SPARE_STAGES || !spare_stages::is_usable(group) {
             return Ok(None);
         }
         let view = group.replica.view();
@@ -255,10 +252,7 @@ impl Kv {
                 return Ok(None);
             }
         }
-        let map = router.map();
-        Ok(router
-            .spare_stages
-            .take(group, plan.route.vshard, map.of_group(group.id)))
+        Ok(router.spare_stages.take(router, group, plan.route.vshard))
     }
 
     /// Opens the stage together with a lease. `None` if it has opened nothing.
@@ -291,6 +285,7 @@ impl Kv {
     ) -> BoxFuture<'a, Result<StageWriter, KvError>> {
         Box::pin(async move {
             let mut plan = CommandPlan::new(self, bucket, &request.key)?;
+            check_backlog(&plan.route.group)?;
             let (stage, direct) = self.commit_stage(&mut plan, &request).await?;
             let opened = WritableStage {
                 group: plan.route.group.clone(),

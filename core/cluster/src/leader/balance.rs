@@ -1,4 +1,4 @@
-//! Balances group leaders evenly across the nodes.
+//! Balances group leaders evenly across the nodes that commit quickly.
 //!
 //! Raft never replaces a working leader, so a node that has joined or returned leads no groups until
 //! some are handed over to it.
@@ -8,8 +8,8 @@
 //! * as few groups as possible change their leader;
 //! * a group with a membership change in progress keeps its leader.
 //!
-//! Elsewhere: the caller (`node::cluster::rebalance`), leaders with a stalled or full disk
-//! (`leadership_transfer`).
+//! Elsewhere: the caller (`node::cluster::rebalance`), which nodes are slow (`commit_latency`), leaders with
+//! a stalled or full disk (`leadership_transfer`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,6 +31,8 @@ pub struct Leadership {
     pub leader: u64,
     /// The voters that could take over. If this is empty, the group keeps its leader.
     pub voters: BTreeSet<u64>,
+    /// Whether the group should move even if the nodes are balanced.
+    pub is_slow: bool,
 }
 
 /// A planned transfer of a group's leadership from one node to another.
@@ -41,14 +43,27 @@ pub struct Handover {
     pub to: u64,
 }
 
-/// Plans transfers until, in every group, the leader leads at most one more group than any of that
-/// group's voters does. `nodes` are the nodes eligible to lead.
+/// Plans transfers away from slow leaders, and then until, in every group, the leader leads at most one
+/// more group than any of that group's voters does. `nodes` are the nodes eligible to lead. The plan is
+/// in the order of the groups.
 pub fn plan(mut groups: BTreeMap<GroupId, Leadership>, nodes: &BTreeSet<u64>) -> Vec<Handover> {
     let mut load: BTreeMap<u64, usize> = nodes.iter().map(|node| (*node, 0)).collect();
     for group in groups.values() {
         *load.entry(group.leader).or_default() += 1;
     }
     let first: BTreeMap<GroupId, u64> = groups.iter().map(|(id, one)| (*id, one.leader)).collect();
+    for group in groups.values_mut().filter(|group| group.is_slow) {
+        if let Some(to) = group
+            .voters
+            .intersection(nodes)
+            .copied()
+            .min_by_key(|to| load[to])
+        {
+            *load.entry(group.leader).or_default() -= 1;
+            *load.entry(to).or_default() += 1;
+            group.leader = to;
+        }
+    }
     loop {
         let now = &load;
         let changes = groups.iter().flat_map(|(id, group)| {
@@ -116,13 +131,19 @@ pub fn led(groups: &Registry, cluster_cache: &ClusterCache) -> peer::LeadingAre 
 /// Transfers this group's leadership to another voter. Returns true if this node is no longer the
 /// leader.
 pub async fn hand_over(group: &Group, to: NodeId) -> bool {
-    match group.raft() {
-        Some(raft) if group.leads() => {
-            raft.transfer_leadership(&[to.0].into(), HAND_OVER_TIMEOUT)
-                .await
-        }
-        _ => true,
+    let Some(raft) = group.raft().filter(|_| group.leads()) else {
+        return true;
+    };
+    let deadline = clock::now() + HAND_OVER_TIMEOUT;
+    let mut is_done = raft
+        .transfer_leadership(&[to.0].into(), HAND_OVER_TIMEOUT)
+        .await;
+    // With a slow disk, this node learns of its successor only after several fsyncs.
+    while !is_done && clock::now() < deadline {
+        clock::sleep(HAND_OVER_TIMEOUT / 30).await;
+        is_done = raft.has_stepped_down();
     }
+    is_done
 }
 
 #[cfg(test)]
@@ -131,7 +152,11 @@ mod tests {
 
     fn group(leader: u64, voters: &[u64]) -> Leadership {
         let voters = voters.iter().copied().collect();
-        Leadership { leader, voters }
+        Leadership {
+            leader,
+            voters,
+            is_slow: false,
+        }
     }
 
     fn planned(groups: &[Leadership], nodes: &[u64]) -> Vec<(u16, u64, u64)> {
@@ -151,6 +176,17 @@ mod tests {
         let to = |node| moves.iter().filter(|(_, _, to)| *to == node).count();
         assert_eq!((moves.len(), to(2), to(3)), (6, 3, 3), "{moves:?}");
         assert!(planned(&groups[..1], &[1, 2, 3]).is_empty());
+    }
+
+    #[test]
+    fn slow_leader_gives_its_groups_to_the_least_loaded_voters() {
+        let slow = Leadership {
+            is_slow: true,
+            ..group(3, &[1, 2])
+        };
+        let groups = [slow.clone(), group(1, &[1, 2]), slow];
+        assert_eq!(planned(&groups, &[1, 2, 3]), [(0, 3, 2), (2, 3, 1)]);
+        assert!(planned(&groups, &[3]).is_empty());
     }
 
     #[test]

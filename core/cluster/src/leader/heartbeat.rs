@@ -24,6 +24,9 @@ use crate::replica::peers::Peers;
 /// With the timeout, this is less than the lease. After a lost heartbeat, the next one arrives before
 /// the lease ends.
 const INTERVAL: Duration = clock::LIVENESS_TICK;
+/// After all idle groups have slept for this long, heartbeats skip every other tick. A dead leader is
+/// replaced no later, but a late heartbeat has less time to spare.
+const SLOW_DOWN_AFTER: Duration = Duration::from_secs(20);
 /// In addition to the round trip.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -35,6 +38,7 @@ struct IdleGroup {
 
 /// Runs until dropped.
 pub async fn run(groups: Arc<Registry>, peers: Arc<dyn Peers>) {
+    let mut awake_at = clock::now();
     loop {
         clock::sleep(clock::until_tick(INTERVAL)).await;
         let mut idle = Vec::new();
@@ -52,14 +56,19 @@ pub async fn run(groups: Arc<Registry>, peers: Arc<dyn Peers>) {
                 });
             }
         }
-        if !idle.is_empty() {
+        if !idle.iter().all(|group| group.raft.is_asleep()) {
+            awake_at = clock::now();
+        }
+        let interval = INTERVAL * (1 + u32::from(awake_at.elapsed() >= SLOW_DOWN_AFTER));
+        let is_due = interval == INTERVAL || clock::until_tick(interval) > INTERVAL;
+        if is_due && !idle.is_empty() {
             // A slow node must not delay the next heartbeat to the others.
-            task::spawn(send(peers.clone(), idle));
+            task::spawn(send(peers.clone(), idle, interval));
         }
     }
 }
 
-async fn send(peers: Arc<dyn Peers>, idle: Vec<IdleGroup>) {
+async fn send(peers: Arc<dyn Peers>, idle: Vec<IdleGroup>, interval: Duration) {
     let mut by_node: BTreeMap<NodeId, Vec<&IdleGroup>> = BTreeMap::new();
     for group in &idle {
         for follower in &group.leader.followers {
@@ -68,7 +77,7 @@ async fn send(peers: Arc<dyn Peers>, idle: Vec<IdleGroup>) {
     }
     let sent = by_node
         .iter()
-        .map(|(node, groups)| send_to(&*peers, *node, groups));
+        .map(|(node, groups)| send_to(&*peers, *node, groups, interval));
     let awake = join_all(sent).await.concat();
     for group in idle.iter().filter(|group| !awake.contains(&group.id)) {
         group.raft.sleep_as_leader(&group.leader);
@@ -76,7 +85,12 @@ async fn send(peers: Arc<dyn Peers>, idle: Vec<IdleGroup>) {
 }
 
 /// Wakes and returns the groups that do not sleep on `node`.
-async fn send_to(peers: &dyn Peers, node: NodeId, groups: &[&IdleGroup]) -> Vec<GroupId> {
+async fn send_to(
+    peers: &dyn Peers,
+    node: NodeId,
+    groups: &[&IdleGroup],
+    interval: Duration,
+) -> Vec<GroupId> {
     let idle = groups.iter().map(|group| peer::IdleGroup {
         group: u32::from(group.id.0),
         vote: Some(group.leader.vote),
@@ -89,8 +103,8 @@ async fn send_to(peers: &dyn Peers, node: NodeId, groups: &[&IdleGroup]) -> Vec<
     let ask = |timeout| peers.ask(node, GroupId::DIRECTORY, heartbeat, timeout);
     let response = if groups.iter().all(|group| group.raft.is_asleep()) {
         // The node may keep its response until it sends its own heartbeat.
-        let silence = pin!(silence(peers, node, timeout));
-        match select(ask(INTERVAL + timeout), silence).await {
+        let silence = pin!(silence(peers, node, interval, timeout));
+        match select(ask(interval + timeout), silence).await {
             Either::Left((response, _)) => response.ok(),
             Either::Right(_) => None,
         }
@@ -113,9 +127,9 @@ async fn send_to(peers: &dyn Peers, node: NodeId, groups: &[&IdleGroup]) -> Vec<
 }
 
 /// Resolves when the message that `node` sends in every interval is `timeout` late.
-async fn silence(peers: &dyn Peers, node: NodeId, timeout: Duration) {
+async fn silence(peers: &dyn Peers, node: NodeId, interval: Duration, timeout: Duration) {
     let left =
-        || (INTERVAL + timeout).saturating_sub(peers.since_last_contact(node).unwrap_or_default());
+        || (interval + timeout).saturating_sub(peers.since_last_contact(node).unwrap_or_default());
     // If this node was paused, the other one has had no reason to send anything.
     let mut wait = left().max(timeout);
     while !wait.is_zero() {

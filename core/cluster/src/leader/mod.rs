@@ -10,7 +10,7 @@
 //! | `timers` | removes keys whose TTL has expired |
 //! | `membership`, `membership_driver` | moves the group's replicas to their assigned nodes |
 //! | `heartbeat` | one heartbeat per node for all idle groups |
-//! | `balance` | balances leaders across the nodes |
+//! | `balance`, `commit_latency` | balances leaders across the nodes that commit quickly |
 //! | `leadership_transfer` | transfers leadership while this node's disk is stalled or full, or its clock is wrong |
 //!
 //! Always true: every entry proposed here is idempotent, so a new leader can safely repeat the
@@ -21,6 +21,7 @@
 
 pub mod balance;
 pub mod bucket_snapshots;
+pub mod commit_latency;
 pub mod group_time;
 pub mod heartbeat;
 pub mod key_index;

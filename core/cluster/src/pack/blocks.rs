@@ -9,13 +9,12 @@
 //!   which would multiply the load by k.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::future::pending;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::{BoxFuture, Either, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 use minikv_base::buffers::Buffer;
@@ -84,12 +83,7 @@ impl Hedging {
         slot: usize,
         link_delay: impl Fn() -> Duration,
     ) -> Option<SemaphorePermit<'_>> {
-        let Err(_) = transit::timeout_at(
-            clock::now() + SLOW_AFTER,
-            link_delay,
-            pending::<Infallible>(),
-        )
-        .await;
+        transit::sleep_until(clock::now() + SLOW_AFTER, link_delay).await;
         loop {
             if self.is_slow(pack, slot) {
                 let permit = self.permits.acquire().await.ok();
@@ -107,6 +101,17 @@ impl Hedging {
             .and_then(since)
             .is_some_and(|since| since.elapsed() < AVOID_FOR)
     }
+}
+
+/// The blocks of a slot without their checksums.
+pub(super) fn payload_of(pack: &StoredPack, slot: usize, mut blocks: Buffer) -> Bytes {
+    let checksums = SlotBlocks {
+        pack: pack.id,
+        slot: slot as u8,
+        block_bytes: pack.layout.block_bytes(),
+    };
+    let len = checksums.strip(&mut blocks).len();
+    Bytes::from(blocks).slice(..len)
 }
 
 impl Drives {
@@ -206,7 +211,7 @@ impl Drives {
         blocks: Range<u64>,
     ) -> BoxFuture<'a, Result<Buffer, FragmentError>> {
         Box::pin(async move {
-            let (present, inputs) = self.read_others(pack, slot, &blocks).await?;
+            let (present, inputs) = self.read_others(pack, Some(slot), &blocks).await?;
             let decoder = Codec::new(pack.layout.scheme).decoder(&present, &[slot]);
             let decoder =
                 decoder.ok_or_else(|| FragmentError::Damaged("invalid slot".to_owned()))?;
@@ -226,15 +231,50 @@ impl Drives {
         })
     }
 
-    /// Reads the blocks from k slots other than `except`.
+    /// The payload of these blocks in every data slot, decoded from the nearest k fragments.
+    pub(super) async fn read_data_cells(
+        &self,
+        pack: &StoredPack,
+        blocks: &Range<u64>,
+    ) -> Result<Vec<Bytes>, FragmentError> {
+        let scheme = pack.layout.scheme;
+        let (present, inputs) = self.read_others(pack, None, blocks).await?;
+        let missing = Vec::from_iter((0..scheme.data()).filter(|slot| !present.contains(slot)));
+        let decoder = Codec::new(scheme).decoder(&present, &missing);
+        let decoder = decoder.ok_or_else(|| FragmentError::Damaged("invalid slot".to_owned()))?;
+        let mut decoded =
+            Vec::from_iter(missing.iter().map(|_| READ_BUFFERS.take(inputs[0].len())));
+        decoder.decode(
+            &Vec::from_iter(inputs.iter().map(|input| &input[..])),
+            &mut Vec::from_iter(decoded.iter_mut().map(|output| &mut output[..])),
+        );
+        let degraded = missing
+            .iter()
+            .filter(|slot| self.is_likely_unreadable(pack, **slot));
+        self.degraded_reads
+            .fetch_add(degraded.count() as u64, Ordering::Relaxed);
+        let cells: BTreeMap<usize, Buffer> = present
+            .into_iter()
+            .zip(inputs)
+            .chain(missing.into_iter().zip(decoded))
+            .collect();
+        let data = cells.into_iter().take(scheme.data());
+        Ok(data
+            .map(|(slot, blocks)| payload_of(pack, slot, blocks))
+            .collect())
+    }
+
+    /// Reads the blocks from k slots other than `except`, preferring those on this node.
     async fn read_others(
         &self,
         pack: &StoredPack,
-        except: usize,
+        except: Option<usize>,
         blocks: &Range<u64>,
     ) -> Result<(Vec<usize>, Vec<Buffer>), FragmentError> {
         let scheme = pack.layout.scheme;
-        let mut slots: Vec<usize> = (0..scheme.width()).filter(|slot| *slot != except).collect();
+        let mut slots: Vec<usize> = (0..scheme.width())
+            .filter(|slot| Some(*slot) != except)
+            .collect();
         slots.sort_by_cached_key(|slot| {
             let is_remote = pack
                 .file(*slot)

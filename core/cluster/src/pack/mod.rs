@@ -6,6 +6,7 @@
 //! | `rpc` | requests to a drive, and the handler on its node |
 //! | `error` | why a fragment could not be read |
 //! | `blocks` | reads blocks of a fragment, and decodes them from other fragments if that fails |
+//! | `stripe` | reads whole stripes from the nearest fragments |
 //! | `run` | reads a run from its pack, and follows it when it moves |
 //! | `direct` | the memory and the pack for a run that bypasses the log |
 //! | `stripe_memory` | how that memory is shared |
@@ -23,6 +24,7 @@ mod map;
 mod rpc;
 mod run;
 mod space;
+mod stripe;
 mod stripe_memory;
 
 use std::collections::BTreeSet;
@@ -46,6 +48,7 @@ use self::map::MapCache;
 pub use self::rpc::{error_answer, piece_from_wire};
 pub(crate) use self::run::RunReader;
 pub use self::space::SpaceGate;
+pub(crate) use self::stripe::{Stripe, in_stripes};
 pub(crate) use self::stripe_memory::MemoryShare;
 use crate::group::cluster_cache::ClusterCache;
 use crate::group::registry::Registry;

@@ -12,10 +12,11 @@ use minikv_base::ids::ChunkId;
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
 use minikv_state::read::{self, PackedRun, StoredPack};
-use minikv_storage::drive::{FragmentRange, SlotBlocks};
+use minikv_storage::drive::FragmentRange;
 use minikv_storage::log::LogItem;
 use parking_lot::Mutex;
 
+use super::blocks::payload_of;
 use super::{Drives, FragmentError};
 use crate::group::Group;
 use crate::store::ReadItemError;
@@ -23,7 +24,7 @@ use crate::store::frames::ChunkLayout;
 
 /// One reader's knowledge of where a run is.
 pub(crate) struct RunReader {
-    drives: Arc<Drives>,
+    pub drives: Arc<Drives>,
     pub run: ChunkRun,
     packed: Mutex<Option<Arc<PackedRun>>>,
 }
@@ -176,14 +177,8 @@ impl Drives {
         pack: &StoredPack,
         part: FragmentRange,
     ) -> Result<Bytes, FragmentError> {
-        let mut blocks = self.read_blocks(pack, part.slot, part.blocks).await?;
-        let checksums = SlotBlocks {
-            pack: pack.id,
-            slot: part.slot as u8,
-            block_bytes: pack.layout.block_bytes(),
-        };
-        checksums.strip(&mut blocks);
-        Ok(Bytes::from(blocks).slice(part.wanted))
+        let blocks = self.read_blocks(pack, part.slot, part.blocks).await?;
+        Ok(payload_of(pack, part.slot, blocks).slice(part.wanted))
     }
 
     /// Reads what used to be one frame of a run. Returns `None` if the run is not packed.

@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, select};
-use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::clock::{self, Elapsed, Instant};
+use minikv_base::env::transit;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::KvError;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -34,7 +35,7 @@ use super::sleep_state::SleepState;
 use super::state_machine::StateMachine;
 use super::timeouts::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL, LEADER_LEASE};
 use super::types::{Command, RaftResponse, Types, term_of};
-use crate::replica::peers::{NoPeers, Peers};
+use crate::replica::peers::{LinkDelay, NoPeers, Peers};
 
 /// A group's status as reported by openraft.
 #[derive(Clone, Debug)]
@@ -76,6 +77,7 @@ pub struct RaftHandle {
 /// State that a member needs only if it has peers.
 pub(super) struct ReplicatedGroupState {
     pub log: RaftLog,
+    peers: Arc<dyn Peers>,
     pub pace: Arc<Pace>,
     /// The term and time of this member's last transfer request.
     pub last_transfer: Mutex<Option<(u64, Instant)>>,
@@ -146,9 +148,10 @@ impl RaftHandle {
         let config = config.validate().map_err(Arc::new)?;
         let pace = Pace::new(log.of_node());
         let room = Arc::<MemberDiskSpace>::default();
-        let among = peers.as_ref().map(|_| {
+        let among = peers.clone().map(|peers| {
             Arc::new(ReplicatedGroupState {
                 log: log.clone(),
+                peers,
                 pace: pace.clone(),
                 last_transfer: Mutex::default(),
                 sleep: SleepState::new(pace.clone()),
@@ -235,6 +238,27 @@ impl RaftHandle {
     pub async fn write(&self, command: Command) -> Result<RaftResponse, RaftError> {
         let _awake = self.keep_awake();
         Ok(self.raft.client_write(command).await?.data)
+    }
+
+    /// For work that begins now and depends on the other voters.
+    pub(crate) fn link_delay(&self) -> LinkDelay {
+        let peers = self.among.as_ref().map(|among| among.peers.clone());
+        LinkDelay::new(peers, self.voters().into_iter().flatten())
+    }
+
+    /// Like `clock::timeout`, but does not count the time in which a link to another voter is busy.
+    pub(crate) async fn unless_silent<F: Future + Unpin>(
+        &self,
+        timeout: Duration,
+        mut work: F,
+    ) -> Result<F::Output, Elapsed> {
+        let deadline = clock::now() + timeout;
+        // Most work ends before the links are worth a look.
+        if let Ok(output) = clock::timeout(timeout / 4, &mut work).await {
+            return Ok(output);
+        }
+        let delay = self.link_delay();
+        Box::pin(transit::timeout_at(deadline, || delay.get(), work)).await
     }
 
     /// ReadIndex: returns an index at or above everything that was committed before this call. The

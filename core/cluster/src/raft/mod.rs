@@ -34,7 +34,7 @@ pub(crate) mod state_machine;
 #[cfg(test)]
 mod storage_suite;
 mod term_starts;
-mod timeouts;
+pub(crate) mod timeouts;
 mod transfer;
 pub mod types;
 pub mod wire;

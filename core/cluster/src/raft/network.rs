@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, select};
 use futures::stream::{BoxStream, Stream};
-use minikv_base::env::task;
+use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_proto::peer::{ask, reply};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -45,6 +45,9 @@ use crate::replica::peers::{PeerError, Peers};
 /// The timeout for an append with entries, which the follower fsyncs. Extended if its disk is known
 /// to be slow.
 pub(super) const APPEND_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// The timeout for an append without entries, in addition to the known round trip. It allows for a route
+/// that has just become longer, and still leaves time for another heartbeat within the lease.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(350);
 /// How long to wait for this node's own fsync of entries that a follower has acknowledged.
 const OWN_FSYNC_TIMEOUT: Duration = Duration::from_millis(1_000);
 
@@ -134,15 +137,19 @@ impl RaftNetworkV2<Types> for Connection {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let last = request.entries.last().map(|entry| entry.log_id.index);
-        let usual = last.map_or(option.hard_ttl(), |_| APPEND_TIMEOUT);
+        let usual = last.map_or(HEARTBEAT_TIMEOUT, |_| APPEND_TIMEOUT);
         let timeout = self.pace.fsync_timeout(self.to, usual);
         let (vote, previous, end) = (request.vote, request.prev_log_id, request.last_log_id());
         let decode = |response| appended_in(response, previous, end);
         let append = append_out(request, self.pace.lead());
+        let began = clock::now();
         let appended = self.ask(append, timeout, decode).await?;
+        if last.is_none() {
+            self.pace.note_heartbeat(self.to, began.elapsed());
+        }
         if matches!(appended, Err(AppendError::Conflict { .. }))
             && let Some(acknowledged) = self.acknowledgements.newest(self.to, &vote)
             && previous.is_some_and(|previous| previous.index <= acknowledged.index)

@@ -17,8 +17,8 @@
 //! * a leader uses the majority's fsync time, and each follower the slower of that and its own. So
 //!   no follower times out between two heartbeats, and one slow disk does not delay the election of
 //!   another leader;
-//! * a heartbeat's timeout, which openraft sets to the heartbeat interval, is at least 1.5 times the
-//!   longest round trip to a voter, up to the same maximum.
+//! * the heartbeat interval is at least 1.5 times the longest round trip to a voter, up to the same
+//!   maximum. If the routes to a majority become longer, it follows with their first heartbeat.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +41,9 @@ const SLOWEST_FSYNC: Duration = Duration::from_millis(500);
 /// How long a member's reported fsync time stays valid.
 const BELIEVED_FOR: Duration = Duration::from_secs(10);
 
+/// How long the duration of a member's last heartbeat counts.
+const HEARTBEAT_VALID_FOR: Duration = Duration::from_secs(1);
+
 /// See the file header.
 pub(crate) struct Pace {
     log: Arc<Log>,
@@ -61,6 +64,28 @@ struct FsyncReports {
     round_trip: Duration,
     /// The same for the leader.
     leader_round_trip: Duration,
+    /// How long each member took for its last heartbeat, and when that ended.
+    heartbeats: BTreeMap<NodeId, (Duration, Instant)>,
+}
+
+impl FsyncReports {
+    /// On the leader: `round_trip`, or more if a majority has just taken longer.
+    fn current_round_trip(&self) -> Duration {
+        let is_long = |(took, _): &(Duration, Instant)| {
+            *took > self.round_trip && distance_factor(*took) > 1.0
+        };
+        if !self.heartbeats.values().any(is_long) {
+            return self.round_trip;
+        }
+        let recent = self
+            .heartbeats
+            .values()
+            .filter(|(_, at)| at.elapsed() < HEARTBEAT_VALID_FOR);
+        let times = recent.map(|(took, _)| *took).chain([Duration::ZERO]);
+        majority(times.collect())
+            .unwrap_or_default()
+            .max(self.round_trip)
+    }
 }
 
 /// The latencies that a leader sends with each append.
@@ -113,7 +138,7 @@ impl Pace {
         let mut known = self.known.lock();
         let changed = change(&mut known);
         let (fsync, round_trip) = if known.leads {
-            (known.majority, known.round_trip)
+            (known.majority, known.current_round_trip())
         } else {
             (
                 known.majority.max(own),
@@ -144,13 +169,17 @@ impl Pace {
         self.change(|known| known.round_trip = longest);
     }
 
+    pub(super) fn note_heartbeat(&self, member: NodeId, took: Duration) {
+        self.change(|known| known.heartbeats.insert(member, (took, clock::now())));
+    }
+
     /// Records that this member leads.
     pub fn lead(&self) -> LeaderLatency {
         self.change(|known| {
             known.leads = true;
             LeaderLatency {
                 fsync_ms: millis(known.majority),
-                round_trip_ms: millis(known.round_trip),
+                round_trip_ms: millis(known.current_round_trip()),
             }
         })
     }
@@ -220,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeat_timeout_exceeds_the_round_trip() {
+    fn heartbeat_interval_exceeds_the_round_trip() {
         assert_eq!(distance_factor(90 * MS), 1.0);
         for round_trip in [160 * MS, 300 * MS, 600 * MS] {
             let timeout = HEARTBEAT_INTERVAL.mul_f64(distance_factor(round_trip));

@@ -25,7 +25,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::handle::RaftHandle;
 use super::sleep_state::{Activity, AwakeGuard, Role};
-use super::timeouts::{ELECTION_TIMEOUT, LEADER_LEASE};
+use super::timeouts::{ELECTION_TIMEOUT, LEADER_SILENCE};
 use super::wire::{id_out, vote_out};
 
 /// A follower falls asleep only this soon after an append, so that most of its lease is left.
@@ -68,7 +68,7 @@ impl RaftHandle {
         } = *among.sleep.activity.lock();
         match asleep {
             Some(Role::Leader) => self.idle_leader().is_some(),
-            Some(Role::Follower(_)) => heartbeat_at.is_some_and(|at| at.elapsed() < LEADER_LEASE),
+            Some(Role::Follower(_)) => heartbeat_at.is_some_and(|at| at.elapsed() < LEADER_SILENCE),
             None => false,
         }
     }
@@ -80,7 +80,7 @@ impl RaftHandle {
         let is_needed = match asleep {
             Some(Role::Leader) => self.idle_leader().is_none(),
             Some(Role::Follower(_)) => {
-                among.sleep.silence() >= among.pace.slowdown.stretched(LEADER_LEASE)
+                among.sleep.silence() >= among.pace.slowdown.stretched(LEADER_SILENCE)
             }
             None => false,
         };

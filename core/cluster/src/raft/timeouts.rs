@@ -9,3 +9,6 @@ pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
 /// For this long after a heartbeat or a start, a follower votes for no node but its leader. openraft
 /// uses the longest election timeout. Reads never rely on the lease.
 pub(super) const LEADER_LEASE: Duration = Duration::from_millis(600);
+/// A sleeping follower wakes at the first tick after this much silence. That is later than the next
+/// node heartbeat, and earlier than its first campaign would be.
+pub(crate) const LEADER_SILENCE: Duration = Duration::from_millis(700);

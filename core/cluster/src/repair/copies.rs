@@ -48,6 +48,8 @@ use crate::store::{ReadItemError, UncheckedItems, WriteFrameError, items_of, log
 
 /// The minimum interval between rounds when nothing new is queued.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How long this node may take to store a frame that has arrived.
+const LATE_FRAME_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of missing copies that one round fetches.
 const MAX_LISTED: usize = 256;
 /// The maximum number of items that one round reads from the list of missing copies. Most of them
@@ -270,6 +272,7 @@ async fn fetch_item(
 async fn repair_missing(group: &Group) -> Result<(), JobError> {
     let queue = &group.replica.repair_queue;
     let mut missing = queue.take_missing();
+    wait_for_late_frames(group, missing.make_contiguous()).await;
     let mut failed = Vec::new();
     while !missing.is_empty() && failed.len() < MAX_FAILED {
         let some = missing.drain(..missing.len().min(MAX_FAILED)).collect();
@@ -281,6 +284,24 @@ async fn repair_missing(group: &Group) -> Result<(), JobError> {
     let left = missing.into_iter().chain(failed);
     left.for_each(|one| queue.return_missing(one));
     error.map_or(Ok(()), Err)
+}
+
+/// Waits for the frames that uploads may still be sending, until the links are idle.
+async fn wait_for_late_frames(group: &Group, missing: &[Missing]) {
+    let is_expected = |one: &&Missing| {
+        Some(clock::now()) < one.expected_until
+            && matches!(&one.what, ReferencedData::Run(run) if !has_all_locations(group, run))
+    };
+    let mut expected: Vec<&Missing> = missing.iter().filter(is_expected).collect();
+    let Some(raft) = group.raft().filter(|_| !expected.is_empty()) else {
+        return;
+    };
+    let (deadline, delay) = (clock::now() + LATE_FRAME_TIMEOUT, raft.link_delay());
+    drop(raft);
+    while !expected.is_empty() && clock::now() < deadline + delay.get() {
+        clock::sleep(LATE_FRAME_TIMEOUT).await;
+        expected.retain(is_expected);
+    }
 }
 
 /// Fetches the `missing` items, and returns those that are still missing.
@@ -299,11 +320,6 @@ fn has_all_locations(group: &Group, run: &ChunkRun) -> bool {
 async fn fetch_missing(group: &Group, missing: Missing) -> Option<Missing> {
     let fetched = match &missing.what {
         ReferencedData::Run(run) => {
-            if let Some(deadline) = missing.expected_until
-                && !has_all_locations(group, run)
-            {
-                clock::sleep_until(deadline).await;
-            }
             let all = 0..run.count;
             fetch_chunks(group, run, all, false, &missing.watch).await
         }

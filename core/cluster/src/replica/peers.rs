@@ -3,6 +3,7 @@
 //! The node's transport implements `Peers`, so that groups do not depend on it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -50,6 +51,11 @@ pub trait Peers: Send + Sync + 'static {
         Transit::default()
     }
 
+    /// How long object data for a node would wait behind that of other requests.
+    fn backlog(&self, _node: NodeId) -> Duration {
+        Duration::ZERO
+    }
+
     /// Sends a request to the replica of `group` on node `to`. For entries and object data, the
     /// timeout does not run while the link is busy. For object data, it also starts again
     /// whenever the node answers an earlier request of the same kind.
@@ -70,6 +76,47 @@ pub trait Peers: Send + Sync + 'static {
         _timeout: Duration,
     ) -> BoxFuture<'static, Result<control::response::What, PeerError>> {
         Box::pin(std::future::ready(Err(PeerError::no_peers(to))))
+    }
+}
+
+/// By how much the links to some nodes can have delayed a piece of work.
+pub(crate) struct LinkDelay {
+    peers: Option<Arc<dyn Peers>>,
+    at_start: Vec<(NodeId, Transit)>,
+}
+
+impl LinkDelay {
+    /// For work that begins now.
+    pub(crate) fn new(
+        peers: Option<Arc<dyn Peers>>,
+        nodes: impl IntoIterator<Item = NodeId>,
+    ) -> LinkDelay {
+        let mut delay = LinkDelay {
+            peers,
+            at_start: Vec::new(),
+        };
+        nodes.into_iter().for_each(|node| delay.add(node));
+        delay
+    }
+
+    /// The work depends on this node too from now on.
+    pub(crate) fn add(&mut self, node: NodeId) {
+        if let Some(peers) = &self.peers
+            && self.at_start.iter().all(|(known, _)| *known != node)
+        {
+            self.at_start.push((node, peers.transit(node)));
+        }
+    }
+
+    pub(crate) fn get(&self) -> Duration {
+        let Some(peers) = &self.peers else {
+            return Duration::ZERO;
+        };
+        let delays = self
+            .at_start
+            .iter()
+            .map(|(node, at_start)| peers.transit(*node).delay_since(*at_start));
+        delays.max().unwrap_or_default()
     }
 }
 

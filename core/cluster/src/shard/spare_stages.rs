@@ -1,7 +1,8 @@
 //! Opens stages before their uploads arrive, so that such an upload takes one Raft round instead of two.
 //!
 //! A node that receives many uploads keeps one *spare* stage for each shard. It replaces several at
-//! once, so that their entries share a round.
+//! once, so that their entries share a round. If the other replicas are distant, a round is worth more,
+//! and a single upload is enough.
 //!
 //! Always true:
 //! * a spare stage is given to at most one upload;
@@ -11,7 +12,7 @@
 //! Elsewhere: which uploads may use one (`kv::stage`), how a claim binds it to a key (`state::claim`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -20,20 +21,27 @@ use minikv_base::env::task;
 use minikv_base::ids::{GroupId, StageId, VShard};
 use minikv_state::apply_result::{ApplyResult, Done};
 use minikv_state::{command, entry};
+use minikv_storage::log::WriteKind;
 use parking_lot::Mutex;
 
+use super::router::Router;
 use crate::group::Group;
 use crate::group::leader_memory::MIN_IDLE;
+use crate::raft::timeouts::LEADER_SILENCE;
 
 const LIFETIME: Duration = Duration::from_secs(MIN_IDLE.as_secs() / 2);
-/// After this long without a message from the leader, another node may lead the group.
-const MAX_SILENCE: Duration = Duration::from_millis(500);
 /// With fewer uploads per `PERIOD`, the unused stages would cost more than the others save.
 const MIN_UPLOADS: u32 = 32;
 const PERIOD: Duration = Duration::from_secs(10);
 /// Stages are opened once this many of a group's shards lack one.
 const MIN_BATCH: usize = 6;
 const MAX_BATCH: usize = 32;
+/// The round trip from which a replica counts as distant.
+const DISTANT: Duration = Duration::from_millis(10);
+/// With distant replicas, stages are kept for this long after the last upload.
+const KEEP_FOR: Duration = Duration::from_secs(120);
+/// Stages are then replaced at this interval. Doing so at once would delay the upload's claim.
+const REPLACE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default)]
 pub(crate) struct SpareStages(Arc<Mutex<Pool>>);
@@ -47,6 +55,8 @@ struct Pool {
     /// The start of the current period, and its number of uploads.
     period: Option<(Instant, u32)>,
     busy_until: Option<Instant>,
+    /// Set while `keep` runs.
+    keep_until: Option<Instant>,
 }
 
 #[derive(Clone, Copy)]
@@ -69,34 +79,99 @@ impl Pool {
     }
 }
 
+/// Whether this node can open stages for a group.
+pub(crate) fn is_usable(group: &Group) -> bool {
+    !group.is_remote()
+        && !group.has_unreadable_rows()
+        && group.may_propose().is_ok()
+        && group.log.room().admits(WriteKind::Ordinary)
+}
+
+/// `None` if another node may lead the group by now.
+fn current_term(group: &Group) -> Option<u64> {
+    let raft = group.raft()?;
+    let leader = raft.leader()?;
+    let is_led = leader == group.replica.node
+        || group.peers.as_ref()?.since_last_contact(leader)? <= LEADER_SILENCE;
+    is_led.then(|| raft.status().term)
+}
+
+/// Whether a commit has to wait for a distant replica.
+fn is_distant(group: &Group) -> bool {
+    let Some(peers) = &group.peers else {
+        return false;
+    };
+    let replicas = group.replica_nodes();
+    let distant = replicas
+        .iter()
+        .filter(|node| peers.round_trip(**node) >= Some(DISTANT));
+    2 * distant.count() > replicas.len()
+}
+
 impl SpareStages {
-    /// Takes the spare stage of `vshard`, if there is one. `owned` are all shards of the group.
+    /// Takes the spare stage of `vshard`, if there is one.
     pub fn take(
         &self,
+        router: &Arc<Router>,
         group: &Arc<Group>,
         vshard: VShard,
-        owned: impl Iterator<Item = VShard>,
     ) -> Option<StageId> {
-        let raft = group.raft()?;
-        let leader = raft.leader()?;
-        if leader != group.replica.node
-            && group.peers.as_ref()?.since_last_contact(leader)? > MAX_SILENCE
-        {
-            return None;
-        }
-        let (term, now) = (raft.status().term, clock::now());
+        let (term, now, is_distant) = (current_term(group)?, clock::now(), is_distant(group));
         let mut pool = self.0.lock();
         let taken = pool.stages.remove(&(term, vshard));
         if pool.count_upload(now) {
-            let lacking = owned.filter(|vshard| !pool.stages.contains_key(&(term, *vshard)));
-            let lacking: Vec<VShard> = lacking.take(MAX_BATCH).collect();
-            if lacking.len() >= MIN_BATCH && pool.opening.insert(group.id) {
-                task::spawn(self.clone().provide(group.clone(), term, lacking));
-            }
+            self.replenish(&mut pool, router, (group, term), MIN_BATCH);
+        }
+        if is_distant && pool.keep_until.replace(now + KEEP_FOR).is_none() {
+            task::spawn(self.clone().keep(Arc::downgrade(router)));
         }
         taken
             .filter(|spare| now < spare.expires)
             .map(|spare| spare.id)
+    }
+
+    /// Opens stages for the shards of a group that lack one, if there are at least `min_batch`.
+    fn replenish(
+        &self,
+        pool: &mut Pool,
+        router: &Router,
+        (group, term): (&Arc<Group>, u64),
+        min_batch: usize,
+    ) {
+        let map = router.map();
+        let lacking = map
+            .of_group(group.id)
+            .filter(|vshard| !pool.stages.contains_key(&(term, *vshard)));
+        let lacking: Vec<VShard> = lacking.take(MAX_BATCH).collect();
+        if lacking.len() >= min_batch && pool.opening.insert(group.id) {
+            task::spawn(self.clone().provide(group.clone(), term, lacking));
+        }
+    }
+
+    /// Keeps a stage open for every shard with distant replicas, until uploads have stopped.
+    async fn keep(self, router: Weak<Router>) {
+        while let Some(router) = router.upgrade() {
+            if self
+                .0
+                .lock()
+                .keep_until
+                .take_if(|until| *until <= clock::now())
+                .is_some()
+            {
+                return;
+            }
+            let groups = router
+                .groups
+                .data()
+                .filter(|group| is_usable(group) && is_distant(group));
+            for group in groups.filter(|_| !router.groups.is_stopping()) {
+                if let Some(term) = current_term(&group) {
+                    self.replenish(&mut self.0.lock(), &router, (&group, term), 1);
+                }
+            }
+            drop(router);
+            clock::sleep(REPLACE_INTERVAL).await;
+        }
     }
 
     /// Treats the node as busy for this long.

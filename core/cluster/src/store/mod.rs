@@ -29,7 +29,7 @@ use minikv_state::entry::crc64;
 use minikv_storage::engine::location_index::LocationIndex;
 use minikv_storage::engine::{EngineError, unreadable};
 use minikv_storage::log::{
-    Frame, Hold, Log, LogError, LogItem, LogLocation, OverlayLoan, ReadError, Stream,
+    Frame, Hold, Log, LogError, LogItem, LogLocation, OverlayLoan, ReadError, Stream, WrittenItems,
 };
 use parking_lot::{Mutex, RwLock};
 
@@ -238,13 +238,7 @@ impl LocalStore {
         };
         let bytes = frame.bytes.clone();
         let written = self.log.append_frames(vec![frame]).await;
-        let written = written.map_err(log_failed)?;
-        // Until the location is recorded, the index must not claim to be complete up to this
-        // position.
-        let _hold = written.hold;
-        let Some(place) = written.places.first().copied() else {
-            return Err(KvError::Unknown(format!("writing {item} returned no location")).into());
-        };
+        let (place, _hold) = only_item(item, written.map_err(log_failed)?)?;
         loop {
             let recorded = watch.unless_dropped(|| self.places.insert_if(&item, before, place));
             match recorded.transpose().map_err(unreadable)? {
@@ -264,6 +258,35 @@ impl LocalStore {
                 },
             }
         }
+    }
+
+    /// Like `write_frame`, for a frame that no other task writes. See `Log::append_frame_deferred`.
+    pub(crate) async fn write_frame_deferred(
+        &self,
+        frame: Frame,
+        watch: &StageWatch,
+        until_written: Box<dyn Send>,
+    ) -> Result<(), WriteFrameError> {
+        let item = LogItem::Frame {
+            chunk: frame.chunk,
+            frame: frame.frame,
+        };
+        let before = match self.presence(&item, &frame.bytes).await? {
+            Presence::Intact => return Ok(()),
+            Presence::Lacking(before) => before,
+        };
+        let written = self.log.append_frame_deferred(frame, until_written).await;
+        let (place, _hold) = only_item(item, written.map_err(log_failed)?)?;
+        let recorded = watch.unless_dropped(|| self.places.insert_if(&item, before, place));
+        let error = match recorded.transpose().map_err(unreadable)? {
+            Some(true) => return Ok(()),
+            Some(false) => {
+                KvError::Unavailable(format!("{item} was written twice at the same time")).into()
+            }
+            None => WriteFrameError::Closed,
+        };
+        self.places.void(place);
+        Err(error)
     }
 
     /// Rewrites an item that is damaged at `before`. It is durable and indexed when this returns,
@@ -323,11 +346,7 @@ impl LocalStore {
                 self.log.append_frames(vec![frame]).await
             }
         };
-        let written = written.map_err(log_failed)?;
-        match written.places.first() {
-            Some(place) => Ok((*place, written.hold)),
-            None => Err(KvError::Unknown(format!("writing {item} returned no location")).into()),
-        }
+        only_item(item, written.map_err(log_failed)?)
     }
 
     /// Whether exactly these bytes are stored for this item.
@@ -566,6 +585,18 @@ pub fn items_of(run: &ChunkRun) -> impl Iterator<Item = LogItem> + '_ {
     let layout = ChunkLayout::of(run.chunk_size);
     let frames = layout.into_iter().flat_map(|layout| layout.frames(run.len));
     frames.map(|at| item_of(run, at))
+}
+
+/// The location of the one item that was written. Keep the hold until the location is recorded, so that
+/// the index does not claim to be complete up to there.
+fn only_item(
+    item: LogItem,
+    written: WrittenItems,
+) -> Result<(LogLocation, Option<Hold>), WriteFrameError> {
+    match written.places.first() {
+        Some(place) => Ok((*place, written.hold)),
+        None => Err(KvError::Unknown(format!("writing {item} returned no location")).into()),
+    }
 }
 
 pub fn log_failed(error: LogError) -> KvError {

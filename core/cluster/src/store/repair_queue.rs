@@ -32,9 +32,9 @@ use super::stage_watch::{StageWatch, StageWatches};
 
 /// Maximum length of each list: missing data, doubtful runs and damaged items.
 const MAX_QUEUED: usize = 4096;
-/// A claim needs only a majority, so this node may still be writing its copy for about this long.
-/// Fetching it meanwhile would send it twice, just when the cluster is overloaded.
-const LATE_WRITE_TIME: Duration = Duration::from_millis(500);
+/// A claim needs only a majority, so this node's copy may still be on its way for this long. Fetching it
+/// meanwhile would send it twice, just when the links are overloaded.
+const LATE_WRITE_TIME: Duration = Duration::from_secs(10);
 
 /// Data that a row references.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -122,7 +122,7 @@ impl RepairQueue {
         }
         for run in claimed {
             self.return_missing(Missing {
-                watch: watches.watch(run.stage),
+                watch: watches.watch_claimed(&run),
                 what: ReferencedData::Run(run),
                 owed_to: None,
                 expected_until: Some(clock::now() + LATE_WRITE_TIME),

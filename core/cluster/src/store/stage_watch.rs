@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use minikv_base::ids::{PayloadId, StageId};
+use minikv_base::ids::{ChunkId, PayloadId, StageId};
+use minikv_base::types::content::ChunkRun;
 use minikv_state::apply::Dropped;
 use parking_lot::Mutex;
 
@@ -44,6 +45,8 @@ enum Watched {
 struct Watch {
     watchers: usize,
     dropped: bool,
+    /// The run that was claimed from the stage, and the snapshot count at that time.
+    claimed: Option<(ChunkRun, u64)>,
 }
 
 impl StageWatches {
@@ -68,6 +71,14 @@ impl StageWatches {
     /// Call before checking the state for whether the stage's data may be written.
     pub fn watch(self: &Arc<Self>, stage: StageId) -> StageWatch {
         self.begin(Watched::Stage(stage))
+    }
+
+    /// Call while applying the claim of a run.
+    pub(crate) fn watch_claimed(self: &Arc<Self>, run: &ChunkRun) -> StageWatch {
+        let watch = self.watch(run.stage);
+        self.watched.lock().entry(watch.what).or_default().claimed =
+            Some((run.clone(), watch.installs));
+        watch
     }
 
     /// Call before checking the state for whether a row references the payload.
@@ -114,6 +125,19 @@ pub struct StageWatch {
 }
 
 impl StageWatch {
+    /// Whether the chunk belongs to a run that has been watched ever since its claim.
+    pub(crate) fn is_claimed(&self, chunk: &ChunkId) -> bool {
+        let watched = self.watches.watched.lock();
+        let claimed = watched.get(&self.what).filter(|watch| !watch.dropped);
+        claimed
+            .and_then(|watch| watch.claimed.as_ref())
+            .is_some_and(|(run, installs)| {
+                *installs == self.installs
+                    && run.vshard == chunk.vshard
+                    && chunk.ordinal < run.count
+            })
+    }
+
     /// Calls `record`, unless the bytes were dropped since the watch began.
     pub(crate) fn unless_dropped<T>(&self, record: impl FnOnce() -> T) -> Option<T> {
         let watched = self.watches.watched.lock();

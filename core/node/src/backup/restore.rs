@@ -288,7 +288,8 @@ impl Restore {
         let (storage, grown) = (&self.storage, Arc::default());
         let pressure = Arc::new(Backpressure::new(storage.budget.clone()));
         for (id, at) in (0..).map(GroupId).zip(groups) {
-            let group = storage.open_group(id, &self.identity, options, &grown, &pressure, None);
+            let group =
+                storage.open_group((id, None), &self.identity, options, &grown, &pressure, None);
             let (group, digest) = (group.await?, 0);
             self.groups.push(Filled { group, at, digest });
         }

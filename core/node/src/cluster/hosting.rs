@@ -258,7 +258,7 @@ impl GroupHost {
         self.write(&listed).await?;
         let (options, peers) = (&self.options, self.peers.clone());
         let group = self.storage.open_group(
-            id,
+            (id, Some(floor)),
             &self.identity,
             options,
             &self.grown,

@@ -1,10 +1,12 @@
-//! The job that spreads leaders evenly over the nodes. It runs on the leader of group 0.
+//! The job that spreads leaders evenly over the nodes that commit quickly. It runs on the leader of group 0.
 //!
 //! Always true:
 //! * a group moves only to a voter that has caught up, because a leader accepts no writes until its
 //!   successor has taken over;
 //! * a node that fails after it was given groups waits longer each time. Every change of leader
 //!   restarts the group's TTLs, which a node that keeps restarting would otherwise extend forever;
+//! * a leader loses a group only after it was slow in several consecutive checks. That counts as a
+//!   failure, so a node whose speed keeps changing does not keep causing elections;
 //! * a group whose replicas are moving keeps its leader.
 //!
 //! Elsewhere: which nodes are eligible, and which groups move (`leader::balance`).
@@ -13,18 +15,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
 
-use futures::future::join_all;
 use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::jobs::{Job, JobError};
 use minikv_cluster::group::cluster_cache::{ClusterState, node_state};
 use minikv_cluster::leader::balance::{self, Handover, Leadership};
+use minikv_cluster::leader::commit_latency::{CommitLatencies, Speed};
 use minikv_proto::peer::{LeadingAre, Led};
 use minikv_proto::row::NodeState;
 
 use crate::Node;
 
-/// A node receives groups after it has been eligible in this many consecutive checks.
+/// A node receives groups after it has been eligible in this many consecutive checks, and loses one after
+/// it has been slow in as many.
 const MIN_CHECKS: u32 = 3;
 /// The longest wait, a day at the default interval. After as many checks without a failure, earlier
 /// failures no longer count.
@@ -40,6 +43,8 @@ struct NodeHistory {
     failures: u32,
     /// Whether it was given a group since its last failure.
     has_received: bool,
+    /// For each group that it leads slowly, the consecutive checks in which it did.
+    slow_checks: BTreeMap<GroupId, u32>,
 }
 
 impl NodeHistory {
@@ -55,6 +60,16 @@ impl NodeHistory {
         }
         if self.checks > MAX_CHECKS {
             (self.failures, self.has_received) = (0, false);
+        }
+    }
+
+    /// Leaves `is_slow` set only for the groups that have been slow for long enough.
+    fn record_speed(&mut self, groups: &mut BTreeMap<GroupId, Leadership>) {
+        let earlier = std::mem::take(&mut self.slow_checks);
+        for (id, group) in groups.iter_mut().filter(|(_, group)| group.is_slow) {
+            let checks = earlier.get(id).map_or(1, |checks| checks.saturating_add(1));
+            self.slow_checks.insert(*id, checks);
+            group.is_slow = checks >= MIN_CHECKS;
         }
     }
 
@@ -79,17 +94,17 @@ pub(crate) async fn run(node: Weak<Node>, interval: Duration, job: Job) {
 async fn check(node: &Node, histories: &mut BTreeMap<u64, NodeHistory>) -> Result<(), JobError> {
     let directory = node.router.groups.find(GroupId::DIRECTORY);
     if !directory.is_some_and(|group| group.leads()) {
-        histories
-            .values_mut()
-            .for_each(|history| history.checks = 0);
+        for history in histories.values_mut() {
+            history.checks = 0;
+            history.slow_checks.clear();
+        }
         return Ok(());
     }
     let known = node.directory_now().await?;
-    let present: Vec<NodeId> = known.present().collect();
-    let reports = join_all(present.iter().map(|id| node.led_by(*id))).await;
-    histories.retain(|id, _| present.contains(&NodeId(*id)));
+    let (reports, latencies) = node.leader_reports(&known).await;
+    histories.retain(|id, _| reports.iter().any(|(present, _)| present.0 == *id));
     let mut groups = BTreeMap::new();
-    for (NodeId(id), report) in present.into_iter().zip(reports) {
+    for (NodeId(id), report) in reports {
         let LeadingAre {
             groups: led,
             may_lead,
@@ -98,12 +113,23 @@ async fn check(node: &Node, histories: &mut BTreeMap<u64, NodeHistory>) -> Resul
         let is_active = known.nodes.get(&id).map(node_state) == Some(NodeState::Active);
         let history = histories.entry(id).or_default();
         history.record((may_lead && is_active).then_some(started_ms));
-        groups.extend(led.iter().filter_map(|led| leadership(&known, id, led)));
+        let mut led = led
+            .iter()
+            .filter_map(|led| leadership(&known, &latencies, id, led))
+            .collect();
+        history.record_speed(&mut led);
+        groups.append(&mut led);
     }
     let stable = histories.iter().filter(|(_, history)| history.is_stable());
     let stable = stable.map(|(id, _)| *id).collect();
-    // Group 0 comes last, because its next leader continues the job.
-    for handover in balance::plan(groups, &stable).iter().rev() {
+    let is_slow = |handover: &Handover| groups[&GroupId(handover.group)].is_slow;
+    let mut plan = balance::plan(groups.clone(), &stable);
+    // Every request waits for group 0, so it leaves a slow leader first. Otherwise it comes last, because its
+    // next leader continues the job.
+    if !plan.first().is_some_and(is_slow) {
+        plan.reverse();
+    }
+    for handover in &plan {
         let Handover { group, from, to } = *handover;
         let history = histories.entry(to).or_default();
         history.has_received = true;
@@ -113,23 +139,49 @@ async fn check(node: &Node, histories: &mut BTreeMap<u64, NodeHistory>) -> Resul
                 "node {to} did not take over group {group} from node {from}"
             )));
         }
-        tracing::info!(
-            group,
-            from,
-            to,
-            "transferred leadership to balance the nodes"
-        );
+        if is_slow(handover) {
+            histories.entry(from).or_default().record(None);
+            tracing::info!(
+                group,
+                from,
+                to,
+                "transferred leadership to a node that commits faster"
+            );
+        } else {
+            tracing::info!(
+                group,
+                from,
+                to,
+                "transferred leadership to balance the nodes"
+            );
+        }
     }
     Ok(())
 }
 
-fn leadership(known: &ClusterState, leader: u64, led: &Led) -> Option<(GroupId, Leadership)> {
+fn leadership(
+    known: &ClusterState,
+    latencies: &CommitLatencies,
+    leader: u64,
+    led: &Led,
+) -> Option<(GroupId, Leadership)> {
     let id = GroupId(u16::try_from(led.group).ok()?);
-    let mut voters: BTreeSet<u64> = led.voters.iter().copied().collect();
+    let all: BTreeSet<u64> = led.voters.iter().copied().collect();
     let planned = known.placements.get(&id);
-    let is_moving = planned.is_some_and(|it| voters != it.nodes.iter().copied().collect());
-    voters.retain(|voter| !is_moving && led.caught_up.contains(voter));
-    Some((id, Leadership { leader, voters }))
+    let is_moving = planned.is_some_and(|it| all != it.nodes.iter().copied().collect());
+    let mut voters = all.clone();
+    voters.retain(|voter| {
+        !is_moving && led.caught_up.contains(voter) && latencies.speed(*voter, &all) == Speed::Fast
+    });
+    let is_slow = latencies.speed(leader, &all) == Speed::Slow;
+    Some((
+        id,
+        Leadership {
+            leader,
+            voters,
+            is_slow,
+        },
+    ))
 }
 
 #[cfg(test)]

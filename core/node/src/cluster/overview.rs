@@ -280,9 +280,18 @@ fn summarize_group(
             .is_some_and(|report| report.trouble.is_none())
     };
     let quorum = 2 * voters.iter().filter(serves).count() > voters.len();
+    // A node responds before it has opened its replicas.
+    let is_starting = |node: &&u64| {
+        !reports.contains_key(node) && responses.get(node).is_some_and(Response::is_up)
+    };
+    let starting = members
+        .keys()
+        .filter(|node| voters.contains(node))
+        .filter(is_starting);
     let trouble = reports
         .iter()
-        .filter_map(|(node, report)| Some((*node, report.trouble.clone()?)));
+        .filter_map(|(node, report)| Some((*node, report.trouble.clone()?)))
+        .chain(starting.map(|node| (*node, "starting".to_owned())));
     let missing = view.missing_copies.iter();
     GroupOverview {
         id: id.0,

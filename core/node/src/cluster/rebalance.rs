@@ -12,13 +12,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::KvError;
 use minikv_cluster::group::cluster_cache::{ClusterState, node_state};
 pub use minikv_cluster::leader::balance::Handover;
 use minikv_cluster::leader::balance::{self, Leadership};
+use minikv_cluster::leader::commit_latency::{CommitLatencies, Speed};
 use minikv_cluster::shard::planner;
+use minikv_proto::control::{Latencies, ReadLatencies, request, response};
 use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row::NodeState;
 
@@ -89,18 +91,24 @@ impl Node {
 
     /// Each group's leader, and the nodes that did not respond.
     async fn leaderships(&self, known: &ClusterState) -> (BTreeMap<GroupId, Leadership>, Vec<u64>) {
-        let nodes: Vec<NodeId> = known.present().collect();
-        let answers = join_all(nodes.iter().map(|node| self.led_by(*node))).await;
+        let (reports, latencies) = self.leader_reports(known).await;
         let (mut groups, mut silent) = (BTreeMap::new(), Vec::new());
-        for (node, led) in nodes.into_iter().zip(answers) {
+        for (node, led) in reports {
             let Some(led) = led else {
                 silent.push(node.0);
                 continue;
             };
             for group in led.groups {
+                let voters = BTreeSet::from_iter(group.voters);
+                let is_slow = |voter: &u64| latencies.speed(*voter, &voters) == Speed::Slow;
                 let leadership = Leadership {
                     leader: node.0,
-                    voters: group.voters.into_iter().collect(),
+                    voters: voters
+                        .iter()
+                        .copied()
+                        .filter(|voter| !is_slow(voter))
+                        .collect(),
+                    is_slow: is_slow(&node.0),
                 };
                 if let Ok(id) = u16::try_from(group.group) {
                     groups.insert(GroupId(id), leadership);
@@ -110,7 +118,42 @@ impl Node {
         (groups, silent)
     }
 
-    pub(super) async fn led_by(&self, node: NodeId) -> Option<peer::LeadingAre> {
+    /// The groups that each node leads, unless it does not respond, and what the nodes have measured.
+    pub(super) async fn leader_reports(
+        &self,
+        known: &ClusterState,
+    ) -> (Vec<(NodeId, Option<peer::LeadingAre>)>, CommitLatencies) {
+        let requests = known.present().map(|node| async move {
+            (node, join(self.led_by(node), self.latencies_of(node)).await)
+        });
+        let (mut reports, mut latencies) = (Vec::new(), CommitLatencies::default());
+        for (node, (led, measured)) in join_all(requests.collect::<Vec<_>>()).await {
+            if led.is_some() {
+                latencies.0.insert(node.0, measured.unwrap_or_default());
+            }
+            reports.push((node, led));
+        }
+        (reports, latencies)
+    }
+
+    async fn latencies_of(&self, node: NodeId) -> Option<Latencies> {
+        if node == self.identity.node {
+            return Some(self.transport.as_ref()?.latencies());
+        }
+        let request = request::What::ReadLatencies(ReadLatencies {});
+        match self
+            .host
+            .peers
+            .as_ref()?
+            .control(node, request, ANSWER_TIMEOUT)
+            .await
+        {
+            Ok(response::What::Latencies(latencies)) => Some(latencies),
+            _ => None,
+        }
+    }
+
+    async fn led_by(&self, node: NodeId) -> Option<peer::LeadingAre> {
         if node == self.identity.node {
             return Some(balance::led(
                 &self.router.groups,

@@ -86,6 +86,10 @@ impl Peers for TransportPeers {
         self.0.net.transit(node.0, TrafficClass::Bulk)
     }
 
+    fn backlog(&self, node: NodeId) -> Duration {
+        self.0.windows.backlog(node)
+    }
+
     fn ask(
         &self,
         to: NodeId,
@@ -259,7 +263,8 @@ impl Inner {
             within_ms: 0,
         }));
         let sent = self.send(to, lane, &mut message, envelope.as_deref(), deadline);
-        sent.await
+        let _wanted = sent
+            .await
             .map_err(|not_sent| PeerError::other(to, not_sent))?;
         drop((message, envelope));
         match response.await {

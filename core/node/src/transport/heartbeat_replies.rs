@@ -1,5 +1,5 @@
 //! Sends the response to a peer's heartbeat together with this node's next heartbeat to that peer, so
-//! that an idle node writes to each peer once per tick.
+//! that an idle node writes to each peer once per heartbeat interval.
 //!
 //! Always true: only a response that confirms every group is delayed, and only if the peer's timeout
 //! allows for it. Older builds, and leaders that are not asleep yet, use a shorter one.
@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 
 use super::Inner;
 
-/// If no heartbeat follows within this time of the previous one, the response is sent by itself.
-const MAX_GAP: Duration = LIVENESS_TICK.saturating_add(Duration::from_millis(20));
+/// If the next heartbeat is this late, the response is sent by itself.
+const MAX_DELAY: Duration = Duration::from_millis(20);
 /// The part of the peer's timeout that must remain, in addition to the round trip.
 const MARGIN: Duration = Duration::from_millis(150);
 
@@ -27,17 +27,26 @@ const MARGIN: Duration = Duration::from_millis(150);
 pub(super) struct HeartbeatReplies(Mutex<BTreeMap<NodeId, NextHeartbeat>>);
 
 struct NextHeartbeat {
-    latest: Instant,
+    previous: Instant,
+    /// The longest time that it can follow the previous one.
+    max_gap: Duration,
     replies: Vec<(Bytes, oneshot::Sender<()>)>,
 }
 
 impl Inner {
     pub(super) fn before_heartbeat(&self, to: NodeId) {
-        let next = NextHeartbeat {
-            latest: clock::now() + MAX_GAP,
-            replies: Vec::new(),
+        let current = {
+            let mut nodes = self.heartbeat_replies.0.lock();
+            let last_gap = nodes.get(&to).map(|current| current.previous.elapsed());
+            // A node that has been idle for a while skips every other tick.
+            let ticks = 1 + u32::from(last_gap > Some(LIVENESS_TICK * 3 / 2));
+            let next = NextHeartbeat {
+                previous: clock::now(),
+                max_gap: LIVENESS_TICK * ticks + MAX_DELAY,
+                replies: Vec::new(),
+            };
+            nodes.insert(to, next)
         };
-        let current = self.heartbeat_replies.0.lock().insert(to, next);
         for (reply, sent) in current.into_iter().flat_map(|current| current.replies) {
             if !sent.is_closed() && self.net.send(to.0, TrafficClass::Urgent, reply).is_ok() {
                 // If the handler has just given up, the peer ignores the second copy.
@@ -54,14 +63,12 @@ impl Inner {
         deadline: Instant,
     ) -> bool {
         let (now, round_trip) = (clock::now(), self.round_trips.get(to).unwrap_or_default());
-        if deadline.since(now) < MAX_GAP + MARGIN + round_trip {
-            return false;
-        }
+        let allowed = deadline.since(now).saturating_sub(MARGIN + round_trip);
         let (sender, sent) = oneshot::channel();
         let latest = match self.heartbeat_replies.0.lock().get_mut(&to) {
-            Some(next) if now < next.latest => {
+            Some(next) if next.max_gap <= allowed && now < next.previous + next.max_gap => {
                 next.replies.push((reply, sender));
-                next.latest
+                next.previous + next.max_gap
             }
             _ => return false,
         };

@@ -8,7 +8,7 @@
 //! * every request ends with a response or, after its timeout, an error. Silence is never taken as
 //!   a response. For entries and object data, the timeout does not run while the link is busy (`deadline`);
 //! * object data in flight is bounded in bytes by its sender (`window`) and by its receiver
-//!   (`handler_budget`);
+//!   (`handler_budget`). A long request that is canceled while it is still queued is not sent;
 //! * read-only work stops when its request times out. Work that changes this node is still
 //!   completed;
 //! * a response reaches only the boot that sent the request, and only once: request numbers are per
@@ -31,6 +31,7 @@ mod deadline;
 mod handler;
 mod handler_budget;
 mod heartbeat_replies;
+mod link_budget;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -269,6 +270,10 @@ impl Transport {
         self.inner.net.know(peers.into_values().collect());
     }
 
+    pub(super) fn latencies(&self) -> control::Latencies {
+        self.inner.latencies()
+    }
+
     pub(super) fn shared_boots(&self) -> Arc<BootExchange> {
         self.inner.boots.clone()
     }
@@ -394,6 +399,23 @@ impl Inner {
         }
     }
 
+    pub(super) fn latencies(&self) -> control::Latencies {
+        let micros = |time: Duration| (time.as_micros() as u64).max(1);
+        let groups = self.groups.read().clone();
+        let fsync = groups.and_then(|groups| groups.all().next()?.log.last_median_fsync());
+        let nodes: Vec<NodeId> = self.cluster_cache.with(|known| known.present().collect());
+        let round_trips = nodes.into_iter().filter_map(|node| {
+            Some(control::RoundTrip {
+                node: node.0,
+                time_us: micros(self.round_trips.get(node)?),
+            })
+        });
+        control::Latencies {
+            fsync_us: fsync.map_or(0, micros),
+            round_trips: round_trips.collect(),
+        }
+    }
+
     /// Handles a gateway's greeting.
     pub(super) fn greeted(&self, from: NodeId, greet: peer::Greet) -> reply::What {
         let gone = self.gateways.forget_silent();
@@ -426,7 +448,8 @@ impl Inner {
         }
     }
 
-    /// Waits while the lane is full. A request carries its remaining timeout to the peer.
+    /// Waits while the lane is full. A request carries its remaining timeout to the peer. A long one is
+    /// removed from the queue if the result is dropped.
     async fn send(
         &self,
         to: NodeId,
@@ -434,21 +457,30 @@ impl Inner {
         message: &mut peer::Message,
         envelope: Option<&control::Envelope>,
         deadline: Deadline<'_>,
-    ) -> Result<(), NotSent> {
+    ) -> Result<Option<Arc<()>>, NotSent> {
         loop {
+            let mut is_request = false;
             if let Some(Content::Ask(ask)) = &mut message.content {
                 ask.within_ms = (deadline.left().as_millis() as u64).max(1);
+                is_request = true;
             }
-            let (lane, sent) = if let Some((head, frame)) = wire::encode_frame(message) {
-                let lane = wire::lane_by_length(lane, head.len() + frame.len());
-                (lane, self.net.send_parts(to.0, lane, head, frame))
-            } else {
-                let bytes = wire::encode(message, envelope)?;
-                let lane = wire::lane_by_length(lane, bytes.len());
-                (lane, self.net.send(to.0, lane, bytes))
+            let (head, tail) = match wire::encode_frame(message) {
+                Some(parts) => parts,
+                None => (Bytes::new(), wire::encode(message, envelope)?),
+            };
+            let len = head.len() + tail.len();
+            let lane = wire::lane_by_length(lane, len);
+            let wanted =
+                (!head.is_empty() || (is_request && len >= wire::LONG_BYTES)).then(Arc::default);
+            let sent = match &wanted {
+                Some(wanted) => {
+                    self.net
+                        .send_while_wanted(to.0, lane, (head, tail), Arc::downgrade(wanted))
+                }
+                None => self.net.send(to.0, lane, tail),
             };
             if sent != Err(NotSent::Full) {
-                return sent;
+                return sent.map(|()| wanted);
             }
             self.net.room(to.0, lane).await;
             // Yield, so that the timeout can fire even if other senders keep filling the lane.

@@ -73,7 +73,7 @@ fn queued_request_carries_its_remaining_timeout() {
         assert!(asked.await.unwrap().is_err());
         assert_eq!(start.elapsed().as_millis(), 1_000);
         let (lane, message) = net.sent.lock().pop().unwrap();
-        assert_eq!(lane, TrafficClass::Log);
+        assert_eq!(lane, TrafficClass::Urgent);
         let Some(Content::Ask(ask)) = message.content else {
             panic!("{message:?}");
         };

@@ -16,7 +16,7 @@ use super::window::{Resource, Transfer};
 const FRAME_BYTES: usize = 1 << 20;
 /// A transfer counts as at least this long, so that a window also limits the number of requests.
 const MIN_TRANSFER_BYTES: usize = 32 << 10;
-const MIN_BULK_BYTES: usize = 16 << 10;
+pub(super) const LONG_BYTES: usize = 16 << 10;
 /// A request for more keys or ranges than this has a long response, which must not delay entries.
 const MAX_SHORT_LOOKUPS: usize = 16;
 
@@ -63,7 +63,10 @@ impl Request {
     /// are cheap to repeat, and some compare clocks or must arrive in time.
     pub(super) fn delayed_by(&self) -> TrafficClass {
         match (self, self.lane()) {
-            (Request::Peer(ask::What::Append(_) | ask::What::Propose(_)), lane)
+            (
+                Request::Peer(ask::What::Append(_) | ask::What::Propose(_) | ask::What::Rows(_)),
+                lane,
+            )
             | (_, lane @ TrafficClass::Bulk) => lane,
             _ => TrafficClass::Urgent,
         }
@@ -181,10 +184,12 @@ fn frame_in(message: &mut peer::Message) -> Option<&mut Bytes> {
     }
 }
 
-/// Requests for data, acknowledgments and small objects do not wait behind large transfers.
+/// Requests for data, acknowledgments and small objects do not wait behind large transfers, and votes do not
+/// wait behind long messages.
 pub(super) fn lane_by_length(lane: TrafficClass, len: usize) -> TrafficClass {
     match lane {
-        TrafficClass::Bulk if len < MIN_BULK_BYTES => TrafficClass::Log,
+        TrafficClass::Bulk if len < LONG_BYTES => TrafficClass::Log,
+        TrafficClass::Urgent if len >= LONG_BYTES => TrafficClass::Log,
         _ => lane,
     }
 }
@@ -196,6 +201,17 @@ fn lane_of(what: &ask::What) -> TrafficClass {
         What::Boot(_) | What::Greet(_) | What::Report(_) => TrafficClass::Urgent,
         What::Heartbeat(_) | What::ReadTerms(_) => TrafficClass::Urgent,
         What::Append(append) if append.entries.is_empty() => TrafficClass::Urgent,
+        // These have fixed timeouts, so they must not wait behind the entries for a node that is catching up.
+        What::Directory(_)
+        | What::Touch(_)
+        | What::ReadIndex(_)
+        | What::Leading(_)
+        | What::HandOver(_) => TrafficClass::Urgent,
+        What::Host(_)
+        | What::Install(_)
+        | What::Confirm(_)
+        | What::Members(_)
+        | What::BringBack(_) => TrafficClass::Urgent,
         What::StoreFrame(_) | What::FetchFrame(_) | What::FetchPayload(_) => TrafficClass::Bulk,
         What::Piece(_) | What::Payloads(_) => TrafficClass::Bulk,
         // Only long reads continue in a held view.
@@ -211,6 +227,7 @@ fn lane_of(what: &ask::What) -> TrafficClass {
                 | DriveAsk::Write(_)
                 | DriveAsk::List(_),
             ) => TrafficClass::Bulk,
+            Some(DriveAsk::Report(_)) => TrafficClass::Urgent,
             _ => TrafficClass::Log,
         },
         What::Backup(asked) if matches!(asked.what, Some(backup::ask::What::Read(_))) => {

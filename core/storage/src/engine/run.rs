@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use minikv_base::env::disk::{Disk, File, Open};
+use minikv_base::env::disk::{Disk, File, Open, read_in_task};
 use parking_lot::RwLock;
 
 use super::EngineError;
@@ -37,7 +37,7 @@ const MAX_BLOCK_LEN: usize = 1 << 30;
 
 /// A way to read a file: through the page cache, or from the device.
 type ReadAt = fn(&dyn File, &mut [u8], u64) -> std::io::Result<usize>;
-const CACHED: ReadAt = |file, buf, at| file.read_at(buf, at);
+const CACHED: ReadAt = read_in_task;
 const UNCACHED: ReadAt = |file, buf, at| file.read_uncached_at(buf, at);
 
 /// An SSTable as the manifest describes it.

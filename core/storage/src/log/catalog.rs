@@ -233,12 +233,13 @@ impl Catalog {
             .collect()
     }
 
-    /// Length of the next segment of either stream.
-    pub(super) fn next_length(&self, lengths: &SegmentLengths) -> u32 {
+    /// The length of the next segment of each stream.
+    pub(super) fn next_lengths(&self, lengths: &SegmentLengths) -> [u32; 2] {
         let inner = self.inner.read();
-        let streams = inner.streams.iter();
-        let newest_first = streams.flat_map(|stream| stream.values().rev());
-        lengths.next(newest_first.map(|entry| usable_length(entry.file.length)))
+        lengths.next(Stream::ALL.into_iter().flat_map(|stream| {
+            let newest_first = inner.streams[stream.at()].values().rev();
+            newest_first.map(move |entry| (stream, usable_length(entry.file.length)))
+        }))
     }
 
     #[cfg(test)]

@@ -5,9 +5,13 @@
 //! segment switches.
 //!
 //! Always true:
-//! * a new segment is at most an eighth of the log, unless that is less than the initial length;
-//! * no segment is shorter than an earlier one, up to the maximum length. On a full disk, the blob
-//!   stream's spare must be able to hold the live items of whichever segment is compacted next.
+//! * a new segment is at most an eighth of the log, or half of the blob stream if it belongs to that,
+//!   unless that is less than the initial length;
+//! * no segment is shorter than an earlier one of its stream, and no blob segment than any earlier one,
+//!   up to the maximum length. On a full disk, the blob stream's spare must be able to hold the live
+//!   items of whichever segment is compacted next.
+
+use super::location::Stream;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct SegmentLengths {
@@ -15,28 +19,40 @@ pub(super) struct SegmentLengths {
     pub longest: u32,
 }
 
-/// A new segment is at most `1 / SHARE` of the log.
-const SHARE: u64 = 8;
+const SHARE_OF_LOG: u64 = 8;
+/// A switch of segments costs about five fsyncs, and one upload can fill many short segments.
+const SHARE_OF_BLOBS: u64 = 2;
 
 impl SegmentLengths {
-    /// Length of the next segment of either stream. `there` yields the lengths of both streams'
-    /// existing segments, excluding spares. Lengths grow by doubling, so that spares rarely need to
-    /// be replaced by longer ones.
-    pub(super) fn next(&self, there: impl Iterator<Item = u32>) -> u32 {
-        let (mut bytes, mut before) = (0, 0);
-        for length in there {
-            // In a large log the newest segments decide, so the rest are never examined.
-            if length >= self.longest {
-                return self.longest;
+    /// The length of the next segment of each stream. `there` yields the existing segments, excluding
+    /// spares. Lengths grow by doubling, so that spares rarely need to be replaced by longer ones.
+    pub(super) fn next(&self, there: impl Iterator<Item = (Stream, u32)>) -> [u32; 2] {
+        let (mut bytes, mut before) = ([0; 2], [0; 2]);
+        for (stream, length) in there {
+            bytes[stream.at()] += u64::from(length);
+            before[stream.at()] = length.max(before[stream.at()]);
+            // In a large log, most segments are never examined.
+            if bytes[stream.at()] >= 2 * SHARE_OF_LOG * u64::from(self.longest) {
+                break;
             }
-            bytes += u64::from(length);
-            before = length.max(before);
         }
+        let ([meta_bytes, blob_bytes], [meta_before, blob_before]) = (bytes, before);
+        let meta = self
+            .doubled_up_to((meta_bytes + blob_bytes) / SHARE_OF_LOG)
+            .max(meta_before);
+        let blob = self
+            .doubled_up_to(blob_bytes / SHARE_OF_BLOBS)
+            .max(blob_before)
+            .max(meta);
+        [meta, blob].map(|length| length.min(self.longest))
+    }
+
+    fn doubled_up_to(&self, limit: u64) -> u32 {
         let mut length = self.first;
-        while length < self.longest && 2 * u64::from(length) * SHARE <= bytes {
+        while length < self.longest && 2 * u64::from(length) <= limit {
             length *= 2;
         }
-        length.max(before).min(self.longest)
+        length
     }
 }
 
@@ -45,27 +61,43 @@ mod tests {
     use super::*;
 
     const MIB: u32 = 1 << 20;
+    const LENGTHS: SegmentLengths = SegmentLengths {
+        first: 4 * MIB,
+        longest: 200 * MIB,
+    };
+
+    /// The segments of a log in which only this stream is written, until it has one of the full length.
+    fn grow(stream: Stream, share: u64) -> Vec<(Stream, u32)> {
+        let mut there = Stream::ALL.map(|stream| (stream, LENGTHS.first)).to_vec();
+        while there.last() != Some(&(stream, LENGTHS.longest)) {
+            let [meta, blob] = LENGTHS.next(there.iter().copied());
+            let (next, bytes) = (
+                [meta, blob][stream.at()],
+                there.iter().map(|(_, len)| u64::from(*len)).sum(),
+            );
+            assert!(there.iter().all(|(_, len)| *len <= next) && meta <= blob);
+            assert!(next == LENGTHS.first || u64::from(next) * share <= bytes);
+            assert!(meta == LENGTHS.first || u64::from(meta) * SHARE_OF_LOG <= bytes);
+            there.push((stream, next));
+        }
+        there
+    }
 
     /// An empty store uses little space, a large one has full-length segments, and in between the
-    /// preallocated segments stay a small fraction.
+    /// preallocated segments stay a fraction.
     #[test]
     fn segments_grow_with_the_log() {
-        let lengths = SegmentLengths {
-            first: 4 * MIB,
-            longest: 200 * MIB,
-        };
-        let mut there = vec![4 * MIB, 4 * MIB];
-        while there.last() != Some(&lengths.longest) {
-            let next = lengths.next(there.iter().rev().copied());
-            assert!(there.last() <= Some(&next));
-            let bytes: u64 = there.iter().copied().map(u64::from).sum();
-            assert!(next == lengths.first || u64::from(next) * SHARE <= bytes);
-            there.push(next);
-        }
-        assert!(there.len() < 60, "{} files", there.len());
-        // Old data has been deleted and only the longest segments remain. Each must fit into the
-        // spare.
-        assert_eq!(lengths.next([64 * MIB].into_iter()), 64 * MIB);
+        assert!(grow(Stream::Meta, SHARE_OF_LOG).len() < 60);
+        assert!(grow(Stream::Blob, SHARE_OF_BLOBS).len() < 20);
+    }
+
+    #[test]
+    fn blob_spare_fits_any_segment_that_is_left_after_deletes() {
+        let next = |stream| LENGTHS.next([(stream, 64 * MIB)].into_iter());
+        assert_eq!(
+            Stream::ALL.map(next),
+            [[64 * MIB, 64 * MIB], [8 * MIB, 64 * MIB]]
+        );
     }
 
     #[test]
@@ -74,7 +106,10 @@ mod tests {
             first: MIB,
             longest: MIB,
         };
-        assert_eq!(lengths.next([].into_iter()), MIB);
-        assert_eq!(lengths.next([MIB; 100].into_iter()), MIB);
+        assert_eq!(lengths.next([].into_iter()), [MIB; 2]);
+        assert_eq!(
+            lengths.next([(Stream::Blob, MIB); 100].into_iter()),
+            [MIB; 2]
+        );
     }
 }

@@ -64,9 +64,8 @@ async fn work(shared: &Shared) {
 
 /// One round: creates what is missing, then updates the free space.
 pub(super) async fn maintain(shared: &Shared) -> Result<(), LogError> {
-    let length = shared.next_length();
     let mut short = false;
-    for stream in Stream::ALL {
+    for (stream, length) in Stream::ALL.into_iter().zip(shared.next_lengths()) {
         short |= !create_spare(shared, stream, length).await?;
         short |= !lengthen_spare(shared, stream, length).await?;
     }

@@ -37,6 +37,7 @@ mod checksum;
 mod compaction;
 mod contents;
 mod damage;
+mod deferred;
 mod discover;
 mod entry;
 mod error;

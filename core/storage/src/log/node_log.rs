@@ -212,6 +212,46 @@ impl Log {
         async move { queued?.await.unwrap_or(Err(LogError::Closed)) }
     }
 
+    /// Like `append_frames`, but the fsync waits for `request_frame_sync`, for another write that needs one, or
+    /// for about a second. `until_written` is dropped as soon as the frame has left memory.
+    #[doc(hidden)]
+    pub fn append_frame_deferred(
+        &self,
+        Frame {
+            chunk,
+            frame,
+            bytes,
+        }: Frame,
+        until_written: Box<dyn Send>,
+    ) -> impl Future<Output = Result<WrittenItems, LogError>> + Send + 'static {
+        let draft = Draft::new(RecordSubject::Frame { chunk, frame }, Bytes::new(), bytes);
+        let (sender, written) = oneshot::channel();
+        let queued = self.check_len(draft.len()).and_then(|()| {
+            self.shared.stream(Stream::Blob).queue.push(|ticket| Job {
+                ticket,
+                drafts: vec![draft],
+                sync: false,
+                completion: Completion::Deferred(sender, until_written),
+            })
+        });
+        async move {
+            queued?;
+            written.await.unwrap_or(Err(LogError::Closed))
+        }
+    }
+
+    /// Starts an fsync of the frames that are queued or written.
+    #[doc(hidden)]
+    pub fn request_frame_sync(&self) {
+        // The callers of `append_frame_deferred` get any error.
+        let _ = self.shared.stream(Stream::Blob).queue.push(|ticket| Job {
+            ticket,
+            drafts: Vec::new(),
+            sync: true,
+            completion: Completion::Plain(Box::new(drop)),
+        });
+    }
+
     fn queue_frames(
         &self,
         frames: Vec<Frame>,
@@ -412,6 +452,15 @@ impl Log {
     #[doc(hidden)]
     pub fn median_fsync(&self) -> Option<Duration> {
         self.shared.stream(Stream::Meta).recent_fsyncs.median()
+    }
+
+    /// Like `median_fsync`, however long ago the fsyncs were.
+    #[doc(hidden)]
+    pub fn last_median_fsync(&self) -> Option<Duration> {
+        self.shared
+            .stream(Stream::Meta)
+            .recent_fsyncs
+            .median_within(Duration::MAX)
     }
 
     /// Whether a write or an fsync has failed: see `LogError::Failed`.

@@ -59,6 +59,11 @@ pub(super) enum Completion {
     },
     /// Frames or moved items: the caller gets their locations.
     Items(oneshot::Sender<Result<WrittenItems, LogError>>),
+    /// The same for frames whose fsync may wait (`deferred`). The box is dropped once they are written.
+    Deferred(
+        oneshot::Sender<Result<WrittenItems, LogError>>,
+        Box<dyn Send>,
+    ),
     Plain(Ack),
 }
 
@@ -67,7 +72,9 @@ impl Job {
         match self.completion {
             Completion::Entries { ack, .. } | Completion::Plain(ack) => ack(Err(error.clone())),
             // The caller may have stopped waiting.
-            Completion::Items(sender) => drop(sender.send(Err(error.clone()))),
+            Completion::Items(sender) | Completion::Deferred(sender, _) => {
+                drop(sender.send(Err(error.clone())))
+            }
         }
     }
 }

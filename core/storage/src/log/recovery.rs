@@ -68,8 +68,8 @@ pub(super) struct LogDir<'a> {
     pub dir: &'a Path,
     pub log_id: u64,
     pub lengths: SegmentLengths,
-    /// The length of the next segment.
-    pub segment_bytes: u32,
+    /// The length of the next segment of each stream.
+    pub next_lengths: [u32; 2],
 }
 
 impl LogDir<'_> {
@@ -124,13 +124,19 @@ pub(super) async fn recover(
         segments: [mut meta_files, mut blob_files],
         drafts,
     } = listing;
-    let all_lengths = meta_files.values().chain(blob_files.values());
+    let all_lengths = [(Stream::Meta, &meta_files), (Stream::Blob, &blob_files)]
+        .into_iter()
+        .flat_map(|(stream, files)| {
+            files
+                .values()
+                .map(move |length| (stream, usable_length(*length)))
+        });
     let log_dir = LogDir {
         disk,
         dir,
         log_id: manifest.log_id,
         lengths,
-        segment_bytes: lengths.next(all_lengths.map(|length| usable_length(*length))),
+        next_lengths: lengths.next(all_lengths),
     };
 
     let (meta, mut replayed) = scan(&log_dir, &manifest, Stream::Meta, &meta_files, complete[0])?;
@@ -257,7 +263,7 @@ fn scan(
             what: format!("the stream ends before {complete}, which was durable"),
         });
     }
-    let spacing = BatchStarts::new(log_dir.segment_bytes);
+    let spacing = BatchStarts::new(log_dir.next_lengths[Stream::Meta.at()]);
     let scanned = ScannedStream {
         stream,
         end,
@@ -334,7 +340,7 @@ fn replay(
     tries.dedup();
     let mut outcome = None;
     for start in tries {
-        let batch_starts = BatchStarts::new(log_dir.segment_bytes);
+        let batch_starts = BatchStarts::new(log_dir.next_lengths[Stream::Meta.at()]);
         let mut replay = Replay::new(stream, start, complete, batch_starts);
         let mut report = |found| replay.take(found);
         let end = Scan::new(log_dir, files, stream, &mut report).run(start)?;

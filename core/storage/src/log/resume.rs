@@ -270,7 +270,7 @@ async fn next_segment(
     let mut header = SegmentHeader {
         stream,
         number,
-        length: log_dir.segment_bytes,
+        length: log_dir.next_lengths[stream.at()],
         log_id: log_dir.log_id,
     };
     let mut made = Segment::create(log_dir.disk, log_dir.dir, header).await;

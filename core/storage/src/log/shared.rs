@@ -320,9 +320,9 @@ impl Shared {
         &self.streams[stream.at()]
     }
 
-    /// Length of the next segment of either stream.
-    pub(super) fn next_length(&self) -> u32 {
-        self.segments.next_length(&self.lengths)
+    /// The length of the next segment of each stream.
+    pub(super) fn next_lengths(&self) -> [u32; 2] {
+        self.segments.next_lengths(&self.lengths)
     }
 
     pub(super) fn find(&self, group: GroupId) -> Option<Arc<Cell>> {

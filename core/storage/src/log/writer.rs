@@ -8,7 +8,7 @@
 //!
 //! Always true:
 //! * nothing is acknowledged before the fsync that covers it has returned `Ok`, unless the fsync
-//!   policy allows it;
+//!   policy allows it. The frames of a long upload share a later fsync (`deferred`);
 //! * a failed write or fsync is never retried. The kernel may have dropped the unwritten pages, and
 //!   a second fsync would succeed without them. The log has failed, and pending records are never
 //!   acknowledged;
@@ -24,11 +24,13 @@ use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures::FutureExt;
 use minikv_base::env::clock::{self, Instant};
 
 use super::batch::{self, BatchSequence};
+use super::deferred::{self, DeferredFrames};
 use super::error::LogError;
 use super::file_check;
 use super::ledger::{Ledger, Standing};
@@ -59,8 +61,9 @@ pub(super) struct Writer {
     sequence: BatchSequence,
     ledger: Ledger,
     backlog: VecDeque<Pending>,
-    /// Whether anything was written since the last fsync.
-    unsynced: bool,
+    deferred: DeferredFrames,
+    /// When the first batch after the last fsync was written.
+    unsynced_since: Option<Instant>,
     synced_at: Instant,
     /// The time of an fsync that no later batch header has recorded yet.
     uncovered_since: Option<Instant>,
@@ -92,7 +95,8 @@ impl Writer {
             sequence,
             ledger,
             backlog: VecDeque::new(),
-            unsynced: false,
+            deferred: DeferredFrames::default(),
+            unsynced_since: None,
             synced_at: clock::now(),
             uncovered_since: None,
         };
@@ -127,6 +131,7 @@ impl Writer {
         queue.close(error.clone());
         let mut rest: VecDeque<Job> = self.backlog.drain(..).map(|pending| pending.job).collect();
         queue.take(usize::MAX, &mut rest);
+        self.deferred.fail(&error);
         rest.into_iter().for_each(|job| job.fail(&error));
         self.shared.stream(self.stream).settled.fail(&error);
         if let Err(panic) = worked {
@@ -160,11 +165,14 @@ impl Writer {
             return Next::Jobs;
         }
         let queue = &self.shared.stream(self.stream).queue;
-        let (deadline, then) = match (self.shared.options.fsync, self.uncovered_since) {
-            (FsyncPolicy::Interval(every), _) if self.unsynced => {
-                (self.synced_at + every, Next::Sync)
-            }
-            (_, Some(since)) if !self.unsynced => (
+        let (deadline, then) = match (
+            self.shared.options.fsync,
+            self.unsynced_since,
+            self.uncovered_since,
+        ) {
+            (FsyncPolicy::Always, Some(since), _) => (since + deferred::MAX_WAIT, Next::Sync),
+            (FsyncPolicy::Interval(every), Some(_), _) => (self.synced_at + every, Next::Sync),
+            (_, None, Some(since)) => (
                 since + self.shared.options.empty_batch_delay,
                 Next::EmptyBatch,
             ),
@@ -238,18 +246,24 @@ impl Writer {
             .note(position);
 
         let mut positions = batch.positions.iter();
+        let mut may_wait = true;
         for (pending, count) in self.backlog.iter_mut().zip(counts) {
             pending.positions.extend(positions.by_ref().take(count));
+            may_wait &= count == 0 || matches!(pending.job.completion, Completion::Deferred(..));
             if count > 0
                 && pending.hold.is_none()
-                && matches!(pending.job.completion, Completion::Items(_))
+                && matches!(
+                    pending.job.completion,
+                    Completion::Items(_) | Completion::Deferred(..)
+                )
             {
                 // Take the hold before the fsync, so that the location index is never marked
                 // complete up to here too early.
                 pending.hold = Some(Shared::hold(&self.shared, self.stream, position));
             }
         }
-        let sync = sync || self.fsync_is_due();
+        let may_wait = may_wait && self.deferred.admit(batch.length as usize);
+        let sync = sync || self.fsync_is_due(may_wait);
         self.write(batch, sync).await?;
         if sync {
             self.uncovered_since = Some(clock::now());
@@ -258,9 +272,14 @@ impl Writer {
         Ok(())
     }
 
-    fn fsync_is_due(&self) -> bool {
+    fn fsync_is_due(&self, may_wait: bool) -> bool {
         match self.shared.options.fsync {
-            FsyncPolicy::Always => true,
+            FsyncPolicy::Always => {
+                !may_wait
+                    || self
+                        .unsynced_since
+                        .is_some_and(|since| since.elapsed() >= deferred::MAX_WAIT)
+            }
             FsyncPolicy::Interval(every) => self.synced_at.elapsed() >= every,
             FsyncPolicy::Never => false,
         }
@@ -340,22 +359,23 @@ impl Writer {
             return Err(error);
         }
         state.counters.wrote(batch.positions.len(), batch.length);
+        let took = began.elapsed();
         if sync {
-            state.synced(began.elapsed());
+            state.synced(took);
         }
         self.offset += batch.length;
         self.sequence.number += 1;
-        self.unsynced = true;
+        self.unsynced_since.get_or_insert(began);
         if sync {
             self.secure_segment().await?;
-            self.synced();
+            self.synced(took);
         }
         self.publish_room();
         Ok(())
     }
 
     async fn sync(&mut self) -> Result<(), LogError> {
-        if !self.unsynced {
+        if self.unsynced_since.is_none() {
             return self.restore_if_lost().await;
         }
         let state = self.shared.stream(self.stream);
@@ -363,10 +383,14 @@ impl Writer {
         state.begin_io(began);
         let result = self.segment.file.sync_data().await;
         state.end_io();
-        state.synced(began.elapsed());
+        let took = began.elapsed();
+        state.synced(took);
         result.map_err(|cause| write_failed("fsyncing", &self.segment, cause))?;
+        if let Some(error) = self.shared.failure() {
+            return Err(error);
+        }
         self.secure_segment().await?;
-        self.synced();
+        self.synced(took);
         self.uncovered_since = Some(clock::now());
         Ok(())
     }
@@ -408,8 +432,8 @@ impl Writer {
     }
 
     /// Records that everything written so far is durable.
-    fn synced(&mut self) {
-        self.unsynced = false;
+    fn synced(&mut self, took: Duration) {
+        self.unsynced_since = None;
         self.synced_at = clock::now();
         let end = self.position();
         if self.stream == Stream::Meta {
@@ -418,6 +442,7 @@ impl Writer {
             self.shared.floor.store(floor.0, Ordering::Release);
         }
         self.shared.stream(self.stream).set_durable_end(end);
+        self.deferred.synced(took);
     }
 
     /// Records on disk how far the last fsync reached.
@@ -563,7 +588,6 @@ impl Writer {
                 hold,
             }) = self.backlog.pop_front()
         {
-            settled = settled.max(job.ticket);
             match job.completion {
                 Completion::Entries { cell, first, ack } => {
                     cell.with(|log| log.placed(first, job.ticket, &positions));
@@ -575,7 +599,20 @@ impl Writer {
                     // If the caller has stopped waiting, this drops the hold.
                     let _ = sender.send(Ok(WrittenItems { places, hold }));
                 }
+                Completion::Deferred(sender, until_written) => {
+                    drop(until_written);
+                    let places = places(self.stream, &job.drafts, &positions);
+                    let items = WrittenItems { places, hold };
+                    if self.unsynced_since.is_some()
+                        && self.shared.options.fsync == FsyncPolicy::Always
+                    {
+                        self.deferred.push(sender, items);
+                        continue;
+                    }
+                    let _ = sender.send(Ok(items));
+                }
             }
+            settled = settled.max(job.ticket);
         }
         if settled > 0 {
             self.shared.stream(self.stream).settled.advance(settled);

@@ -3,7 +3,7 @@
 //! Writes and fsyncs are futures, so that a simulated disk can delay them or let them hang. On the
 //! real disk they block inside `poll`: call them on an env thread (`task::spawn_thread`) or inside
 //! `task::blocking`, never from a socket's task. Reads are synchronous, because most are served
-//! from the page cache. `try_read_at` never blocks.
+//! from the page cache. `try_read_at` never blocks, and `read_in_task` blocks only its own task.
 //!
 //! Always true:
 //! * written bytes are durable only after `sync_data` has returned `Ok`;
@@ -16,6 +16,7 @@
 mod memory;
 mod path;
 mod real;
+mod slow_reads;
 mod system_entries;
 
 use std::ffi::OsString;
@@ -28,6 +29,7 @@ use futures::future::BoxFuture;
 pub use memory::MemoryDisk;
 pub use path::DiskPath;
 pub use real::RealDisk;
+pub use slow_reads::read_in_task;
 pub use system_entries::{is_system_entry, remove_all, remove_or_set_aside};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
