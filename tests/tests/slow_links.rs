@@ -117,11 +117,14 @@ impl World {
     async fn write_without_the_last_node(&mut self) -> usize {
         self.cluster.nodes.crash(self.order[2], None);
         clock::sleep(Duration::from_secs(10)).await;
-        self.upload(self.order[0], &[INLINE; 60]).await;
-        self.upload(self.order[1], &[2 * MIB; 2]).await;
-        for node in &self.order[..2] {
-            self.cluster.node(*node).checkpoint_now().await.unwrap();
+        // The log is purged only up to an earlier checkpoint.
+        for _ in 0..3 {
+            self.upload(self.order[0], &[INLINE; 20]).await;
+            for node in &self.order[..2] {
+                self.cluster.node(*node).checkpoint_now().await.unwrap();
+            }
         }
+        self.upload(self.order[1], &[2 * MIB; 2]).await;
         // Until the copies for it have been given up.
         clock::sleep(Duration::from_secs(10)).await;
         60 * INLINE + 4 * MIB
