@@ -1,4 +1,4 @@
-//! A full or stalled disk on one of three nodes stops only its own node.
+//! A full or stalled disk on one of three nodes does not stop the others.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Three nodes whose links and one disk are as slow as a seed draws them. Objects have real sizes.
 //!
 //! `MINIKV_LINK_SEEDS=FROM..TO` selects other seeds.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::ops::Range;
 use std::time::Duration;

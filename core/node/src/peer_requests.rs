@@ -325,7 +325,7 @@ impl Inner {
                 confirmed.map_or_else(failed, reply::What::Confirmed)
             }
             ask::What::Rows(asked) => {
-                reply::What::Rows(Box::pin(member.rows_for_peer(from, asked)).await)
+                reply::What::Rows(Box::pin(member.rows_for_node(Some(from), asked)).await)
             }
             ask::What::Touch(asked) => reply::What::Touched(keepalive::for_peer(member, asked)),
             ask::What::Piece(asked) => {

@@ -24,7 +24,7 @@ use tokio::time::{Instant, Sleep};
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-/// The largest buffer on most kernels. Lending it at once avoids having to shrink a full one.
+/// The size of a buffer with a loan. Most kernels go no further by themselves.
 const LOAN_BYTES: usize = 6 << 20;
 /// The buffer is checked after this many bytes.
 const CHECK_BYTES: usize = 16 << 10;
@@ -38,11 +38,11 @@ pub(super) type ClientStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 pub(super) struct BudgetedStream {
     stream: ClientStream,
-    /// `None` if memory is ample, or once the buffer is fixed.
+    /// `None` if memory is ample.
     tuning: Option<Box<Tuning>>,
 }
 
-/// The state of a buffer that the kernel may still grow.
+/// What a connection's buffer may use.
 struct Tuning {
     pool: Arc<Semaphore>,
     loan: Option<OwnedSemaphorePermit>,
@@ -51,9 +51,9 @@ struct Tuning {
     idle: Option<Pin<Box<Sleep>>>,
 }
 
-/// The size of a buffer without a loan. Linux doubles it for its own bookkeeping.
+/// The size of a buffer without a loan.
 fn small_bytes() -> usize {
-    memory::scaled(512 << 10).max(64 << 10)
+    memory::scaled(1 << 20).max(128 << 10)
 }
 
 impl Tuning {
@@ -64,32 +64,6 @@ impl Tuning {
             unchecked: 0,
             idle: None,
         }
-    }
-
-    /// Borrows what a buffer of this size needs. Returns false if that is not available.
-    fn cover(&mut self, buffer: usize) -> bool {
-        let needed = buffer
-            .saturating_sub(2 * small_bytes())
-            .div_ceil(LOAN_BYTES);
-        let held = self
-            .loan
-            .as_ref()
-            .map_or(0, OwnedSemaphorePermit::num_permits);
-        if needed <= held {
-            return true;
-        }
-        let Ok(mut more) = self
-            .pool
-            .clone()
-            .try_acquire_many_owned((needed - held) as u32)
-        else {
-            return false;
-        };
-        if let Some(earlier) = self.loan.take() {
-            more.merge(earlier);
-        }
-        self.loan = Some(more);
-        true
     }
 
     /// Call this while the socket is empty.
@@ -104,26 +78,32 @@ impl Tuning {
         }
     }
 
-    /// Returns false if the buffer must be fixed.
-    fn note_read(&mut self, bytes: usize, buffer: impl FnOnce() -> io::Result<usize>) -> bool {
+    /// Returns the size at which the buffer must be fixed, if it has outgrown what it may use.
+    fn note_read(
+        &mut self,
+        bytes: usize,
+        buffer: impl FnOnce() -> io::Result<usize>,
+    ) -> Option<usize> {
         self.unchecked += bytes;
         if self.unchecked < CHECK_BYTES {
-            return true;
+            return None;
         }
         self.unchecked = 0;
-        if !buffer().is_ok_and(|buffer| self.cover(buffer)) {
-            return false;
+        let buffer = buffer().unwrap_or(usize::MAX);
+        if buffer <= small_bytes() {
+            return None;
         }
-        match &mut self.idle {
-            Some(idle) => idle.as_mut().reset(Instant::now() + IDLE_AFTER),
-            None => {
-                self.idle = self
-                    .loan
-                    .as_ref()
-                    .map(|_| Box::pin(tokio::time::sleep(IDLE_AFTER)))
-            }
+        if self.loan.is_none() {
+            self.loan = self.pool.clone().try_acquire_owned().ok();
         }
-        true
+        if self.loan.is_none() {
+            return Some(small_bytes());
+        }
+        let idle = self
+            .idle
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep(IDLE_AFTER)));
+        idle.as_mut().reset(Instant::now() + IDLE_AFTER);
+        (buffer > LOAN_BYTES).then_some(LOAN_BYTES)
     }
 }
 
@@ -151,9 +131,11 @@ impl AsyncRead for BudgetedStream {
         });
         if read.is_pending() {
             tuning.return_loan_if_idle(cx);
-        } else if !tuning.note_read(buf.filled().len() - before, || socket.recv_buffer_size()) {
-            this.tuning = None;
-            if let Err(cause) = socket.set_recv_buffer_size(small_bytes()) {
+        } else if let Some(size) =
+            tuning.note_read(buf.filled().len() - before, || socket.recv_buffer_size())
+        {
+            // Linux doubles the value for its own bookkeeping.
+            if let Err(cause) = socket.set_recv_buffer_size(size / 2) {
                 tracing::debug!(%cause, "cannot limit the receive buffer of a connection");
             }
         }
@@ -201,9 +183,11 @@ mod tests {
     async fn buffer_grows_only_with_a_loan_which_an_idle_connection_returns() {
         let pool = Arc::new(Semaphore::new(1));
         let [mut first, mut second] = [(); 2].map(|()| Tuning::new(pool.clone()));
-        assert!(first.note_read(CHECK_BYTES, || Ok(LOAN_BYTES)));
-        assert!(second.note_read(CHECK_BYTES, || Ok(2 * small_bytes())));
-        assert!(!second.note_read(CHECK_BYTES, || Ok(LOAN_BYTES)));
+        let read = |tuning: &mut Tuning, buffer| tuning.note_read(CHECK_BYTES, || Ok(buffer));
+        assert_eq!(read(&mut first, LOAN_BYTES), None);
+        assert_eq!(read(&mut first, 5 * LOAN_BYTES), Some(LOAN_BYTES));
+        assert_eq!(read(&mut second, small_bytes()), None);
+        assert_eq!(read(&mut second, LOAN_BYTES), Some(small_bytes()));
         poll_fn(|cx| {
             first.return_loan_if_idle(cx);
             if first.loan.is_some() {
@@ -213,7 +197,7 @@ mod tests {
             }
         })
         .await;
-        assert!(second.note_read(CHECK_BYTES, || Ok(LOAN_BYTES)));
-        assert!(!first.note_read(1, || Ok(LOAN_BYTES)));
+        assert_eq!(read(&mut second, LOAN_BYTES), None);
+        assert_eq!(first.note_read(1, || Ok(LOAN_BYTES)), Some(small_bytes()));
     }
 }

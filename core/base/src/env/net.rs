@@ -52,8 +52,20 @@ pub trait Net: Send + Sync + 'static {
     /// Sends a message. An error means that it was not sent, but `Ok` does not guarantee delivery.
     fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent>;
 
-    /// Sends `head` and `tail` as one message, unless `wanted` is dropped while the message is still
-    /// queued. The real network does not copy a long tail.
+    /// Sends `head` and `tail` as one message.
+    #[doc(hidden)]
+    fn send_parts(
+        &self,
+        to: u64,
+        lane: TrafficClass,
+        head: Bytes,
+        tail: Bytes,
+    ) -> Result<(), NotSent> {
+        self.send(to, lane, [head, tail].concat().into())
+    }
+
+    /// Like `send_parts`, unless `wanted` is dropped while the message is still queued. The real network
+    /// does not copy a long tail.
     #[doc(hidden)]
     fn send_while_wanted(
         &self,
@@ -62,7 +74,7 @@ pub trait Net: Send + Sync + 'static {
         (head, tail): (Bytes, Bytes),
         _wanted: Weak<()>,
     ) -> Result<(), NotSent> {
-        self.send(to, lane, [head, tail].concat().into())
+        self.send_parts(to, lane, head, tail)
     }
 
     /// Resolves when this traffic class's queue may have capacity again.

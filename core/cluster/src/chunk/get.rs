@@ -398,15 +398,20 @@ pub(crate) fn throttled_content(
         let group = group.clone();
         let _held = &pins;
         async move {
+            // A stripe's memory is counted until its last cell has left the stream.
+            let stripe = match &step {
+                Ok(Step::Cell(.., cell)) => Some(cell.0.clone()),
+                _ => None,
+            };
             let read = read(&group, step?, source);
             let bytes = steps::waits(Waits::ReadContent, Some(group.id), read).await?;
-            Ok((bytes, permit))
+            Ok((bytes, (permit, stripe)))
         }
     });
     // Nothing is read after an error.
     reads
         .buffered(MAX_READ_AHEAD)
-        .try_filter_map(|(bytes, _permit)| {
+        .try_filter_map(|(bytes, _memory)| {
             std::future::ready(Ok((!bytes.is_empty()).then_some(bytes)))
         })
 }

@@ -15,7 +15,6 @@
 //!
 //! Elsewhere: which replica gets which frame (`replicate`), opening and claiming a stage (`kv`).
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -23,18 +22,17 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use minikv_base::env::{clock, task};
+use minikv_base::env::task;
 use minikv_base::ids::{StageId, VShard};
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::content::ChunkRun;
 use minikv_base::types::{KvError, Staged};
 use minikv_state::command::Evidence;
 use minikv_state::entry;
-use minikv_storage::log::{Permit, Stream};
+use minikv_storage::log::Stream;
 
 use super::replicate::{LocalCopy, Replicator};
 use crate::group::Group;
-use crate::group::propose::DISK_CHECK_INTERVAL;
 use crate::store::frames::{ChunkLayout, FRAME, FrameBuilder, FrameIndex};
 use crate::store::{LocalStore, log_failed};
 
@@ -214,8 +212,10 @@ impl Stager {
                 self.settle_one().await?;
             }
             let group = &self.opened.group;
-            let admitted = admit_locally(group, frame.len());
-            let local = match steps::waits(WaitStep::Room, Some(group.id), admitted).await? {
+            let admitted =
+                group.unless_disk_is_bypassed(group.log.admit(Stream::Blob, frame.len()));
+            let permit = steps::waits(WaitStep::Room, Some(group.id), admitted).await;
+            let local = match permit.transpose().map_err(log_failed)? {
                 Some(permit) if self.has_deferred => LocalCopy::Deferred(permit),
                 Some(permit) => LocalCopy::Synced(permit),
                 None => LocalCopy::Skipped,
@@ -333,18 +333,6 @@ impl Drop for Stager {
             end_and_abandon(&group, vshard, stage).await;
         });
     }
-}
-
-/// Waits until this node's log has capacity for a frame. `None`: its disk is stalled, and the other
-/// replicas can do without it.
-async fn admit_locally(group: &Group, len: usize) -> Result<Option<Permit>, KvError> {
-    let mut admitted = pin!(group.log.admit(Stream::Blob, len));
-    while !group.bypasses_stalled_disk() {
-        if let Ok(permit) = clock::timeout(DISK_CHECK_INTERVAL, &mut admitted).await {
-            return permit.map(Some).map_err(log_failed);
-        }
-    }
-    Ok(None)
 }
 
 /// Cleans up a stage whose writer is gone.

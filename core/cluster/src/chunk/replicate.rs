@@ -252,9 +252,10 @@ impl Replicator {
     pub(super) async fn finish(self, run: &ChunkRun) -> Result<Vec<Copies>, KvError> {
         // The majority that stored a frame first need not be the one that gets its whole chunk.
         let has_quorum = |copies: &Copies| self.membership.has_quorum(&copies.holders);
-        self.window
-            .answered_until(|tally| tally.list().iter().all(has_quorum))
-            .await;
+        let stored = self
+            .window
+            .answered_until(|tally| tally.list().iter().all(has_quorum));
+        self.group.unless_disk_is_bypassed(stored).await;
         let laggards = &self.group.pressure.laggards;
         let timeout_of = |node| match self.group.patience(node) {
             WaitPolicy::Usual => SLOWEST_TIMEOUT,
@@ -504,6 +505,9 @@ fn send_chunks<'a>(
 
 async fn store_here(group: &Group, frame: Frame) -> Result<u64, WriteFrameError> {
     let log = &group.replica.store.log;
+    if group.bypasses_stalled_disk() {
+        return Err(KvError::Unavailable(DISK_STALLED.to_owned()).into());
+    }
     let permit = log.admit(Stream::Blob, frame.bytes.len()).await;
     receive::store_frame(group, frame, permit.map_err(store::log_failed)?).await
 }

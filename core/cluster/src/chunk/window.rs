@@ -109,7 +109,7 @@ impl Window {
             }
         }
         while let Some(needed) = self.needed_among(&full, at, &enough) {
-            // Every copy has a timeout, so a slot will become free.
+            // Every remote copy has a timeout, so a slot will become free.
             let slots = needed
                 .iter()
                 .map(|number| Box::pin(self.lanes[*number].room.clone().acquire_owned()));

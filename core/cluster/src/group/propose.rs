@@ -39,7 +39,7 @@ use crate::replica::peers::PeerFailure;
 /// How long a command may take to find a leader.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a command that is waiting for its result checks whether the disk is stalled.
-pub(crate) const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay between two attempts while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long the leader of several replicas waits for capacity in its log. Shorter than its peers'
@@ -206,6 +206,17 @@ impl Group {
             && (self.is_remote()
                 || (matches!(self.status(), MemberStatus::Serving { .. })
                     && self.raft().is_some_and(|raft| raft.status().voters > 2)))
+    }
+
+    /// Waits for work that may depend on this node's disk. `None`: `bypasses_stalled_disk` became true first.
+    pub(crate) async fn unless_disk_is_bypassed<F: Future>(&self, work: F) -> Option<F::Output> {
+        let mut work = std::pin::pin!(work);
+        while !self.bypasses_stalled_disk() {
+            if let Ok(output) = clock::timeout(DISK_CHECK_INTERVAL, &mut work).await {
+                return Some(output);
+            }
+        }
+        None
     }
 
     /// Whether commands may be proposed now.

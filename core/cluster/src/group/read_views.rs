@@ -110,7 +110,13 @@ async fn drop_in_time(views: Weak<HeldViews>, id: u64) {
 
 impl Group {
     /// Serves a request for rows from a node without a replica.
-    pub async fn rows_for_peer(&self, from: NodeId, asked: peer::Rows) -> peer::RowsAre {
+    pub async fn rows_for_peer(&self, asked: peer::Rows) -> peer::RowsAre {
+        self.rows_for_node(None, asked).await
+    }
+
+    /// The same, but holds a view longer while the link to that node is busy.
+    #[doc(hidden)]
+    pub async fn rows_for_node(&self, from: Option<NodeId>, asked: peer::Rows) -> peer::RowsAre {
         self.replica.store.repair_budget.note_request();
         let rows = self.rows_of_one_view(from, asked).await;
         rows.unwrap_or_else(|error| peer::RowsAre {
@@ -121,10 +127,10 @@ impl Group {
 
     async fn rows_of_one_view(
         &self,
-        from: NodeId,
+        from: Option<NodeId>,
         asked: peer::Rows,
     ) -> Result<peer::RowsAre, KvError> {
-        let delay = || LinkDelay::new(self.peers.clone(), [from]);
+        let delay = || LinkDelay::new(self.peers.clone(), from);
         if asked.moment != 0 {
             let view = self.read_views.find(asked.moment, delay());
             let gone = || KvError::Unavailable("the read view has expired".to_owned());

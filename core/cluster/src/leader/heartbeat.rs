@@ -21,8 +21,7 @@ use crate::raft::handle::RaftHandle;
 use crate::raft::sleep::IdleLeader;
 use crate::replica::peers::Peers;
 
-/// With the timeout, this is less than the lease. After a lost heartbeat, the next one arrives before
-/// the lease ends.
+/// With the timeout, this is less than the lease. At the full rate, one heartbeat may be lost.
 const INTERVAL: Duration = clock::LIVENESS_TICK;
 /// After all idle groups have slept for this long, heartbeats skip every other tick. A dead leader is
 /// replaced no later, but a late heartbeat has less time to spare.

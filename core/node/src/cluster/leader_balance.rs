@@ -41,7 +41,7 @@ struct NodeHistory {
     /// Consecutive checks in which the same process was eligible.
     checks: u32,
     failures: u32,
-    /// Whether it was given a group since its last failure.
+    /// Whether it has gained a group since its last failure.
     has_received: bool,
     /// For each group that it leads slowly, the consecutive checks in which it did.
     slow_checks: BTreeMap<GroupId, u32>,
@@ -140,7 +140,9 @@ async fn check(node: &Node, histories: &mut BTreeMap<u64, NodeHistory>) -> Resul
             )));
         }
         if is_slow(handover) {
-            histories.entry(from).or_default().record(None);
+            let loser = histories.entry(from).or_default();
+            loser.has_received = true;
+            loser.record(None);
             tracing::info!(
                 group,
                 from,

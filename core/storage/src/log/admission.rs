@@ -3,7 +3,7 @@
 //!
 //! The log itself never blocks a caller, because a Raft core that waited there would miss its
 //! heartbeats. Instead, a caller that proposes a command or writes chunk frames first takes a
-//! permit for the bytes and holds it until they are settled.
+//! permit for the bytes and holds it until they are settled, or until a deferred frame is written.
 //!
 //! Commands from this node's callers have a separate admission window, because another node may
 //! lead their group. If they used the log's permits, two saturated nodes waiting for each other's

@@ -1,6 +1,6 @@
 //! Frames that are written, and wait for a later fsync.
 //!
-//! Nothing of an upload has to be durable before its end. On a hard disk, an fsync after every few
+//! An upload needs to be durable only when it is committed. On a hard disk, an fsync after every few
 //! frames would take longer than writing them.
 //!
 //! Always true:

@@ -23,7 +23,7 @@ use super::error::{LogError, ReadError};
 use super::keeper;
 use super::location::{LogItem, LogLocation, Position, Stream};
 use super::metrics::StreamMetrics;
-use super::options::{LogOptions, MAX_RECORD};
+use super::options::{FsyncPolicy, LogOptions, MAX_RECORD};
 use super::queue::{Ack, Completion, Job};
 use super::reader;
 use super::record::{Draft, RecordSubject};
@@ -240,9 +240,12 @@ impl Log {
         }
     }
 
-    /// Starts an fsync of the frames that are queued or written.
+    /// Starts an fsync of the frames that are queued or written, if they wait for one.
     #[doc(hidden)]
     pub fn request_frame_sync(&self) {
+        if self.shared.options.fsync != FsyncPolicy::Always {
+            return;
+        }
         // The callers of `append_frame_deferred` get any error.
         let _ = self.shared.stream(Stream::Blob).queue.push(|ticket| Job {
             ticket,
@@ -389,7 +392,8 @@ impl Log {
 
     // ---- disk space and health
 
-    /// Waits until `bytes` more may be queued. Keep the permit until they are settled.
+    /// Waits until `bytes` more may be queued. Keep the permit until they are settled, or until a
+    /// deferred frame is written.
     pub async fn admit(&self, stream: Stream, bytes: usize) -> Result<Permit, LogError> {
         self.shared.admission.admit(stream, bytes).await
     }
