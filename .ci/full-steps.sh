@@ -205,6 +205,9 @@ step_signatures() {
   SIGNED_REQUESTS=10000 client_tests signatures
 }
 
+step console-desktop full 5 release
+step_console_desktop() { PROFILES=desktop compat-tests/console/run.sh "$minikv"; }
+
 step console-everyday full 30 release
 step_console_everyday() { compat-tests/console/run.sh "$minikv" bucket_access bucket_creation bulk_restore keyboard_focus ca_download narrow_screens; }
 

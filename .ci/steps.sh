@@ -126,12 +126,12 @@ step_applications() {
 step drives foreground 2 release
 step_drives() { with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv"; }
 
-step console foreground 5 release
-step_console() { PROFILES=desktop compat-tests/console/run.sh "$minikv"; }
+step console foreground 2 release
+step_console() { PROFILES=desktop compat-tests/console/run.sh "$minikv" first_tour objects public_access; }
 
-step clients foreground 4 release
+step clients foreground 3 release
 step_clients() {
-  client_tests
+  SCHEME=https client_tests
   SCHEME=http client_tests --user boto3 signatures
   client_tests --cluster boto3
 }
