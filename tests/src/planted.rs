@@ -137,6 +137,8 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/cluster/src/chunk/replicate.rs", "peers.backlog(*node) > MAX_BACKLOG", "false"),
     bug("slow-leader-stays", "a leader keeps its groups however slowly it commits", Unit("node", "balance_tests::node_with_a_slow_disk_leads_no_group"))
         .edit("core/node/src/cluster/leader_balance.rs", "checks >= MIN_CHECKS", "false"),
+    bug("quiet-leader-ignores-quorum", "a leader stays quiet although its quorum has returned", Integration("members::consensus::leader_resumes_as_soon_as_its_quorum_returns"))
+        .edit("core/cluster/src/raft/quorum_return.rs", "raft.quorum_responds(group).await", "false"),
     bug("deferred-frame-not-fsynced", "a frame is acknowledged before its deferred fsync", Unit("node", "put_round_tests::frames_without_other_replicas_share_fsyncs_and_are_durable_before_the_claim"))
         .edit("core/storage/src/log/writer.rs", "if «self.unsynced_since.is_some()»\n                        && self.shared.options.fsync", "false"),
     bug("stale-purge-point-required", "a replica must reach the purge point of an earlier replica", Integration("members::rejoining::member_that_rejoined_starts_although_its_log_lost_the_removal"))

@@ -117,6 +117,40 @@ fn isolated_follower_keeps_its_term() {
     });
 }
 
+/// Slow disks stretch the leader's quiet period to 9 s. The followers cannot campaign, as after a restart.
+#[test]
+fn leader_resumes_as_soon_as_its_quorum_returns() {
+    Sim::new(1).run(async {
+        let world = ThreeNodes::start(1).await;
+        let key = world.key_in(GROUP, "key");
+        for node in 1..=3 {
+            world.slow_fsyncs(node, Duration::from_millis(500));
+        }
+        for _ in 0..20 {
+            world.put(1, &key, SMALL).await;
+        }
+        clock::sleep(Duration::from_secs(3)).await;
+        let (leader, _) = world.roles(GROUP);
+        world.net.tap(move |sent| {
+            let message = peer::Message::decode(sent.message.clone()).unwrap();
+            let Some(Content::Ask(ask)) = message.content else {
+                return Delivery::Normal;
+            };
+            if message.from != leader && matches!(ask.what, Some(What::PreVote(_))) {
+                return Delivery::Held;
+            }
+            Delivery::Normal
+        });
+        world.isolate(leader);
+        clock::sleep(Duration::from_secs(6)).await;
+        world.net.clear_cuts();
+        let began = clock::now();
+        world.put(leader, &key, SMALL + 1).await;
+        let took = began.elapsed();
+        assert!(took < Duration::from_secs(4), "{took:?}");
+    });
+}
+
 #[test]
 fn restarted_leader_does_not_continue_its_term() {
     Sim::new(1).run(async {

@@ -47,6 +47,7 @@ pub async fn run(groups: Arc<Registry>, peers: Arc<dyn Peers>) {
             let longest = voters.filter_map(|node| peers.round_trip(node)).max();
             raft.set_round_trip(longest.unwrap_or_default());
             raft.wake_if_needed();
+            raft.probe_quorum(group.id);
             if let Some(leader) = raft.idle_leader() {
                 idle.push(IdleGroup {
                     id: group.id,

@@ -33,7 +33,7 @@ use super::reversion::Acknowledgements;
 use super::runtime::paced;
 use super::sleep_state::SleepState;
 use super::state_machine::StateMachine;
-use super::timeouts::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL, LEADER_LEASE};
+use super::timeouts::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL, LEADER_LEASE, QUIET_PERIOD};
 use super::types::{Command, RaftResponse, Types, term_of};
 use crate::replica::peers::{LinkDelay, NoPeers, Peers};
 
@@ -77,12 +77,14 @@ pub struct RaftHandle {
 /// State that a member needs only if it has peers.
 pub(super) struct ReplicatedGroupState {
     pub log: RaftLog,
-    peers: Arc<dyn Peers>,
+    pub peers: Arc<dyn Peers>,
     pub pace: Arc<Pace>,
     /// The term and time of this member's last transfer request.
     pub last_transfer: Mutex<Option<(u64, Instant)>>,
     pub sleep: SleepState,
     pub may_campaign: AtomicBool,
+    /// See `quorum_return`.
+    pub is_probing: AtomicBool,
     room: Arc<MemberDiskSpace>,
     /// See `reversion`.
     has_lost_entries: AtomicBool,
@@ -106,10 +108,7 @@ fn config(group: GroupId, may_campaign: bool) -> Config {
         heartbeat_interval: HEARTBEAT_INTERVAL.as_millis() as u64,
         election_timeout_min: ELECTION_TIMEOUT.as_millis() as u64,
         election_timeout_max: LEADER_LEASE.as_millis() as u64,
-        // An old leader that still reaches some members must not keep a connected majority from
-        // electing a new one. This interval must be at least the leader's lease (600 ms) plus the
-        // election timeout (600 ms).
-        quorum_loss_probe_interval: Some(1_500),
+        quorum_loss_probe_interval: Some(QUIET_PERIOD.as_millis() as u64),
         // A node that was cut off comes back without forcing an election.
         enable_pre_vote: Some(true),
         // Otherwise a former leader campaigns at its start, even if `enable_elect` forbids that.
@@ -156,6 +155,7 @@ impl RaftHandle {
                 last_transfer: Mutex::default(),
                 sleep: SleepState::new(pace.clone()),
                 may_campaign: AtomicBool::new(may_campaign),
+                is_probing: AtomicBool::new(false),
                 room: room.clone(),
                 has_lost_entries: AtomicBool::new(false),
                 entries_lost: Notify::new(),

@@ -22,6 +22,7 @@ mod incoming;
 pub mod log;
 pub(crate) mod network;
 mod pace;
+mod quorum_return;
 mod read_ahead;
 mod read_term;
 mod restart;

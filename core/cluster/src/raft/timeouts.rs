@@ -12,3 +12,6 @@ pub(super) const LEADER_LEASE: Duration = Duration::from_millis(600);
 /// A sleeping follower wakes at the first tick after this much silence. That is later than the next
 /// node heartbeat, and earlier than its first campaign would be.
 pub(crate) const LEADER_SILENCE: Duration = Duration::from_millis(700);
+/// A leader without a quorum sends no heartbeats for this long, so that a majority of which it still reaches
+/// some members can replace it. This must be at least the lease plus the longest election timeout.
+pub(super) const QUIET_PERIOD: Duration = Duration::from_millis(1_500);
