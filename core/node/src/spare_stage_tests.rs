@@ -163,3 +163,24 @@ fn one_upload_is_enough_if_the_replicas_are_distant() {
         assert_eq!(open_stages(&nodes), 0);
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn stage_is_not_replaced_while_that_would_delay_its_claim() {
+    run(6, async {
+        let nodes = Nodes::start(6, 3, |_| {}, |options| options.data_groups = 1).await;
+        let kv = nodes.node(2).kv();
+        let bucket = make_bucket(&kv, "b").await;
+        upload(&kv, &bucket, 0).await;
+        nodes.set_delay(&[1, 2, 3], SECOND / 50);
+        clock::sleep(15 * SECOND).await;
+        for key in 1..4 {
+            let writer = open(&kv, &bucket, key, &Conditions::default()).await;
+            let before = open_stages(&nodes);
+            clock::sleep(SECOND * 95 / 100).await;
+            assert_eq!((before, open_stages(&nodes)), (256, 256));
+            writer.unwrap().abandon().await;
+            clock::sleep(SECOND * 5 / 3).await;
+        }
+    });
+}

@@ -40,7 +40,8 @@ const MAX_BATCH: usize = 32;
 const DISTANT: Duration = Duration::from_millis(10);
 /// With distant replicas, stages are kept for this long after the last upload.
 const KEEP_FOR: Duration = Duration::from_secs(120);
-/// Stages are then replaced at this interval. Doing so at once would delay the upload's claim.
+/// Stages are then replaced at this interval, and no sooner after they were taken, because that would delay
+/// the upload's claim.
 const REPLACE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default)]
@@ -57,6 +58,8 @@ struct Pool {
     busy_until: Option<Instant>,
     /// Set while `keep` runs.
     keep_until: Option<Instant>,
+    /// When the last upload to each group began.
+    taken_at: BTreeMap<GroupId, Instant>,
 }
 
 #[derive(Clone, Copy)]
@@ -116,13 +119,14 @@ impl SpareStages {
         group: &Arc<Group>,
         vshard: VShard,
     ) -> Option<StageId> {
-        let (term, now, is_distant) = (current_term(group)?, clock::now(), is_distant(group));
+        let (term, now) = (current_term(group)?, clock::now());
         let mut pool = self.0.lock();
         let taken = pool.stages.remove(&(term, vshard));
         if pool.count_upload(now) {
             self.replenish(&mut pool, router, (group, term), MIN_BATCH);
         }
-        if is_distant && pool.keep_until.replace(now + KEEP_FOR).is_none() {
+        pool.taken_at.insert(group.id, now);
+        if pool.keep_until.replace(now + KEEP_FOR).is_none() {
             task::spawn(self.clone().keep(Arc::downgrade(router)));
         }
         taken
@@ -166,7 +170,11 @@ impl SpareStages {
                 .filter(|group| is_usable(group) && is_distant(group));
             for group in groups.filter(|_| !router.groups.is_stopping()) {
                 if let Some(term) = current_term(&group) {
-                    self.replenish(&mut self.0.lock(), &router, (&group, term), 1);
+                    let mut pool = self.0.lock();
+                    let taken_at = pool.taken_at.get(&group.id);
+                    let is_in_use = taken_at.is_some_and(|at| at.elapsed() < REPLACE_INTERVAL);
+                    let min_batch = if is_in_use { MIN_BATCH } else { 1 };
+                    self.replenish(&mut pool, &router, (&group, term), min_batch);
                 }
             }
             drop(router);
