@@ -39,8 +39,8 @@ use crate::store::LocalStore;
 /// its last checkpoint. Otherwise its few entries would pin old segments.
 const MAX_PINNED_FACTOR: u64 = 4;
 /// The location index is checkpointed when this many times `log_bytes` has been written to the blob
-/// stream since its last checkpoint.
-const BLOB_BYTES_FACTOR: u64 = 4;
+/// stream since its last checkpoint. Each costs nine fsyncs, and a start after a crash reads those bytes.
+const BLOB_BYTES_FACTOR: u64 = 8;
 /// Delay after a failed checkpoint of the location index.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How often a delayed purge checks whether the other replicas have caught up.
