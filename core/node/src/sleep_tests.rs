@@ -36,6 +36,21 @@ fn sleeping(nodes: &Nodes) -> usize {
     members.filter(|raft| raft.is_asleep()).count()
 }
 
+#[test]
+fn poll_may_skip_the_directory_only_while_it_is_known_to_be_unchanged() {
+    run(1, async {
+        let (nodes, _) = asleep(1).await;
+        let idle_at = || nodes.node(3).kv().idle_directory();
+        let first = idle_at().unwrap();
+        make_bucket(&nodes.node(1).kv(), "second").await;
+        clock::sleep(4 * SECOND).await;
+        assert!(idle_at().unwrap() > first);
+        nodes.net.cut(1, 3);
+        clock::sleep(SECOND).await;
+        assert_eq!(idle_at(), None);
+    });
+}
+
 fn terms(nodes: &Nodes) -> [u64; 3] {
     GROUPS.map(|group| nodes.raft(2, group).status().term)
 }

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use minikv_base::ids::GroupId;
 use minikv_base::types::{KvError, SharedRow, SharedTable};
 use minikv_proto::entry as wire;
 use minikv_state::entry::Body;
@@ -83,5 +84,11 @@ impl Router {
     pub(crate) fn led_directory(&self) -> Option<u64> {
         let directory = self.directory().ok()?;
         directory.leads().then(|| directory.replica.applied())
+    }
+
+    pub(crate) fn idle_directory(&self) -> Option<u64> {
+        let directory = self.groups.find(GroupId::DIRECTORY)?;
+        let applied = directory.replica.applied();
+        directory.is_idle_and_connected().then_some(applied)
     }
 }

@@ -454,4 +454,11 @@ impl Kv {
     pub fn led_directory(&self) -> Option<u64> {
         self.router().led_directory()
     }
+
+    /// The applied index of group 0, if heartbeats show that the group is idle. While this stays the same, a
+    /// poll can skip its read, which would cost messages. A change may go unnoticed for about a second.
+    #[doc(hidden)]
+    pub fn idle_directory(&self) -> Option<u64> {
+        self.router().idle_directory()
+    }
 }

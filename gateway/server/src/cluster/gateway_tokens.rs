@@ -125,16 +125,15 @@ pub async fn revoke(node: &Node, number: u32) -> Result<(), TokensError> {
 
 /// Keeps the node in sync with the list for as long as it runs.
 pub async fn follow(node: Weak<Node>, job: Job) {
-    let mut pause = FIRST_RETRY_DELAY;
+    let (mut pause, mut read_at) = (FIRST_RETRY_DELAY, None);
     loop {
         let Some(node) = node.upgrade() else { return };
-        match read(&node.kv()).await {
-            Ok(list) => {
-                node.set_gateway_tokens(list.for_node());
-                pause = CHECK_INTERVAL;
-                job.succeeded();
-            }
-            Err(error) => job.failed(JobError::transient(error)),
+        let idle_at = node.kv().idle_directory();
+        if idle_at.is_some() && idle_at == read_at {
+            job.succeeded();
+        } else if let Some(list) = job.report(read(&node.kv()).await.map_err(JobError::transient)) {
+            node.set_gateway_tokens(list.for_node());
+            (pause, read_at) = (CHECK_INTERVAL, idle_at);
         }
         drop(node);
         minikv_base::env::clock::next_poll(pause).await;

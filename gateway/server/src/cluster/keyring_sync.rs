@@ -197,6 +197,12 @@ async fn write_row(kv: &Kv, revision: u64, ring: &StoredRing) -> Result<bool, Kv
     kv.set_secret(SharedSecret::KEYRING, revision, text).await
 }
 
+/// False if the file cannot be read, so that `synchronize` reports the error.
+fn is_in_file(data_dir: Option<&DiskPath>, ring: &StoredRing) -> bool {
+    let own = data_dir.map(|dir| keyring::read_stored(&keyring::file_in(dir, None)));
+    matches!(own, Some(Ok(Some(own))) if own == *ring)
+}
+
 fn job_error(error: SharedRingError) -> JobError {
     match error {
         SharedRingError::Store(error) => error.into(),
@@ -218,15 +224,20 @@ pub(crate) async fn follow_in(
     kms: Arc<Kms>,
 ) {
     let job = kv.jobs().register("key-ring");
-    let mut stored = used.stored();
+    let (mut stored, mut read_at) = (used.stored(), None);
     loop {
         minikv_base::env::clock::next_poll(CHECK_INTERVAL).await;
-        match synchronize(&kv, data_dir.as_ref(), &kms).await {
-            Ok(Synchronized { ring, postponed }) => {
-                stored = ring;
-                job.report(postponed.map_or(Ok(()), Err));
+        let idle_at = kv.idle_directory();
+        if idle_at.is_some() && idle_at == read_at && is_in_file(data_dir.as_ref(), &stored) {
+            job.succeeded();
+        } else {
+            match synchronize(&kv, data_dir.as_ref(), &kms).await {
+                Ok(Synchronized { ring, postponed }) => {
+                    (stored, read_at) = (ring, idle_at);
+                    job.report(postponed.map_or(Ok(()), Err));
+                }
+                Err(error) => job.failed(job_error(error)),
             }
-            Err(error) => job.failed(job_error(error)),
         }
         let ring = kms.unlock(&stored).await;
         if ring == used {

@@ -9,6 +9,7 @@ use minikv_base::jobs::{JobProgress, Schedule};
 use minikv_cluster::kv::{IdentityView, Kv, TENANT_RATES, Tenant, TenantRates};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::ops::{OpContext, OpError, quotas};
@@ -78,7 +79,6 @@ pub async fn change_rate_limits(
 }
 
 async fn refresh(kv: &Kv, rates: &Rates) -> Result<(), KvError> {
-    rates.set_round_trip(kv.longest_round_trip());
     if kv.cluster_version() >= TENANT_RATES {
         rates.set_tenant_rates(kv.tenant_rates().await?);
     }
@@ -90,15 +90,22 @@ pub fn follow_rate_limits(ctx: &OpContext, kv: &Kv) {
     let start = Arc::new(Notify::new());
     start.notify_one();
     let schedule = Schedule::polling(REFRESH_INTERVAL).woken_by(start);
-    let shared = (kv.clone(), ctx.rates.clone());
+    let shared = (kv.clone(), ctx.rates.clone(), Arc::new(Mutex::new(None)));
     kv.jobs().spawn("rate-limits", schedule, move || {
-        let (kv, rates) = shared.clone();
+        let (kv, rates, read_at) = shared.clone();
         async move {
+            rates.set_round_trip(kv.longest_round_trip());
+            let idle_at = kv.idle_directory().map(|at| (at, kv.cluster_version()));
+            if idle_at.is_some() && idle_at == *read_at.lock() {
+                return Ok(JobProgress::Idle);
+            }
             match refresh(&kv, &rates).await {
-                // The last limits stay in force, and the readiness check reports the outage.
-                Ok(()) | Err(KvError::Unavailable(_) | KvError::SlowDown(_)) => {
+                Ok(()) => {
+                    *read_at.lock() = idle_at;
                     Ok(JobProgress::Idle)
                 }
+                // The last limits stay in force, and the readiness check reports the outage.
+                Err(KvError::Unavailable(_) | KvError::SlowDown(_)) => Ok(JobProgress::Idle),
                 Err(error) => Err(error.into()),
             }
         }
