@@ -94,6 +94,8 @@ struct Inner {
     crashed: bool,
     hang_after_crash: bool,
     cold: bool,
+    /// The number of calls of `try_read_at` since `set_short_reads` was turned on.
+    short_reads: Option<u64>,
     /// The number of times that hanging operations were released.
     releases: u64,
 }
@@ -144,6 +146,7 @@ impl SimDisk {
             crashed: false,
             hang_after_crash: false,
             cold: false,
+            short_reads: None,
             releases: 0,
         };
         SimDisk {
@@ -186,6 +189,13 @@ impl SimDisk {
     /// Sets whether `try_read_at` sees an empty page cache, in which case it always returns `None`.
     pub fn set_cold(&self, cold: bool) {
         self.shared.inner.lock().cold = cold;
+    }
+
+    /// Sets whether `try_read_at` stops early, as readv(2) allows with `RWF_NOWAIT`. It then returns in turn: 0,
+    /// one byte, the rest of a page, all but one byte, `None`, and everything. This uses no randomness.
+    #[doc(hidden)]
+    pub fn set_short_reads(&self, are_short: bool) {
+        self.shared.inner.lock().short_reads = are_short.then_some(0);
     }
 
     /// Creates a durable directory and its parents, as an operator would before the start. It does not count as an

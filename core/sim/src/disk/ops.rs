@@ -402,8 +402,22 @@ impl File for SimFile {
     }
 
     fn try_read_at(&self, buf: &mut [u8], at: u64) -> Option<io::Result<usize>> {
-        let cold = self.disk.shared.inner.lock().cold;
-        (!cold).then(|| self.read_at(buf, at))
+        let (cold, turn) = {
+            let mut inner = self.disk.shared.inner.lock();
+            let turn = inner.short_reads;
+            inner.short_reads = turn.map(|turn| turn + 1);
+            (inner.cold, turn)
+        };
+        let most = match turn.map(|turn| turn % 6) {
+            Some(0) => 0,
+            Some(1) => 1,
+            Some(2) => PAGE - at as usize % PAGE,
+            Some(3) => buf.len().saturating_sub(1),
+            Some(4) => return None,
+            _ => buf.len(),
+        };
+        let len = most.min(buf.len());
+        (!cold).then(|| self.read_at(&mut buf[..len], at))
     }
 
     fn write_at<'a>(&'a self, parts: &'a [Bytes], at: u64) -> BoxFuture<'a, io::Result<()>> {

@@ -566,6 +566,10 @@ impl File for MirroredFile {
         let file = self.mirror.state.lock().legs.first()?.file(self.handle)?;
         // After an error, `read_at` tries the other legs.
         let read = file.try_read_at(buf, at)?.ok()?;
+        // `read_at` returns this count, and may be short only at the end of the file.
+        if read < buf.len() && at + (read as u64) < file.len().ok()? {
+            return None;
+        }
         self.inode.apply_patches(&mut buf[..read], at);
         Some(Ok(read))
     }

@@ -119,7 +119,8 @@ pub trait Disk: Send + Sync + 'static {
 pub trait File: Send + Sync + 'static {
     /// Reads up to `buf.len()` bytes; fewer only at the end of the file. May block on the device.
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize>;
-    /// Like `read_at`, but returns `None` instead of waiting for the device.
+    /// Like `read_at`, but instead of waiting for the device it returns `None` or fewer bytes, even
+    /// 0. A short result therefore does not mean that the file ends there.
     fn try_read_at(&self, buf: &mut [u8], at: u64) -> Option<io::Result<usize>>;
     /// Like `read_at`, but bypasses the page cache if the file system allows it. The cache then
     /// neither hides damage on the device nor fills up with data that is read only once.

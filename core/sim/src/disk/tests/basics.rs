@@ -31,6 +31,19 @@ fn data_reads_back_across_page_boundaries_and_holes_are_zeros() {
 }
 
 #[test]
+fn nonblocking_reads_can_stop_anywhere_before_the_end() {
+    let disk = disk();
+    let file = create(&disk, "/d/f");
+    block_on(file.write_at(&[vec![1_u8; 10_000].into()], 0)).unwrap();
+    disk.set_short_reads(true);
+    let mut back = vec![0; 9000];
+    let reads = [(); 6].map(|()| file.try_read_at(&mut back, 96).map(Result::unwrap));
+    let expected = [Some(0), Some(1), Some(4000), Some(8999), None, Some(9000)];
+    assert_eq!(reads, expected);
+    assert_eq!(file.read_at(&mut back, 96).unwrap(), 9000);
+}
+
+#[test]
 fn truncated_file_that_grows_again_reads_zeros() {
     let disk = disk();
     let file = create(&disk, "/d/f");

@@ -28,6 +28,19 @@ async fn read_block(drive: &Drive, name: FragmentName, block: u64) -> Result<Vec
 }
 
 #[test]
+fn short_nonblocking_read_is_not_damage() {
+    minikv_sim::run(1, async {
+        let (_, disk, drive) = drive_with_a_fragment().await;
+        let expected = read_block(&drive, name(0), 1).await.unwrap();
+        disk.set_short_reads(true);
+        for _ in 0..6 {
+            assert_eq!(read_block(&drive, name(0), 1).await.unwrap(), expected);
+        }
+        assert_eq!(drive.health().errors, 0);
+    });
+}
+
+#[test]
 fn errors_stay_with_their_drive_and_not_with_its_path() {
     minikv_sim::run(1, async {
         let (machine, disk, drive) = drive_with_a_fragment().await;

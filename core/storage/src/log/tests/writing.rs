@@ -280,8 +280,9 @@ fn evicted_entries_are_read_from_disk() {
                 .unwrap();
         }
         assert!(log.cached_bytes() <= 20_000, "{}", log.cached_bytes());
-        for cold in [false, true] {
+        for (cold, short) in [(false, false), (true, false), (false, true)] {
             disk.set_cold(cold);
+            disk.set_short_reads(short);
             assert_eq!(log.all(G1).await.unwrap(), expected);
             let some = log
                 .entries(G1, 3..40, 5000, EntryPart::Whole)

@@ -246,3 +246,22 @@ fn leg_that_stalls_again_gets_the_full_deadline() {
         }
     });
 }
+
+#[test]
+fn short_nonblocking_read_is_not_the_end_of_the_file() {
+    run(1, async {
+        let (machine, bytes) = (machine(2), vec![7_u8; 10_000]);
+        let mirror = open(&machine, 2).await;
+        put(&mirror, "a", &bytes).await.unwrap();
+        mirror.close().await.unwrap();
+        drop(mirror);
+        for (_, disk) in machine.mounts() {
+            disk.set_short_reads(true);
+        }
+        let mirror = open(&machine, 2).await;
+        for _ in 0..6 {
+            assert!(get(&mirror, "a") == bytes);
+        }
+        assert_equal_legs(&machine, &mirror, 2);
+    });
+}

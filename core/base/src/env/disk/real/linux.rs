@@ -74,19 +74,20 @@ impl File for LinuxFile {
         let mut done = 0;
         while done < buf.len() {
             let mut slices = [IoSliceMut::new(&mut buf[done..])];
-            // A short read means either the end of the file or the end of the cached pages. Only
-            // another call can tell which.
             match rustix::io::preadv2(
                 &self.portable.file,
                 &mut slices,
                 at + done as u64,
                 ReadWriteFlags::NOWAIT,
             ) {
-                Ok(0) => break,
+                // Linux 5.9 and 5.10 may return 0 before the end of the file: see BUGS in readv(2).
+                Ok(0) if at + done as u64 >= self.len().ok()? => break,
+                Ok(0) => return None,
                 Ok(read) => done += read,
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return None,
-                Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
+                // A seccomp filter that does not know the call returns EPERM.
+                Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => {
                     self.nowait.store(false, Ordering::Relaxed);
                     return None;
                 }
