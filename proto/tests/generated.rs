@@ -44,7 +44,7 @@ fn generated_code_matches_the_proto_files() {
     // Payloads stay slices of the buffer they arrived in.
     prost_build::Config::new()
         .bytes(["."])
-        .btree_map([".minikv.snapshot"])
+        .btree_map([".minikv.control", ".minikv.snapshot"])
         .type_attribute(".minikv.kv.v1.WatchValuesResponse", "#[non_exhaustive]")
         .type_attribute(".minikv.kv.v1.ValueEvent", "#[non_exhaustive]")
         .out_dir(made)

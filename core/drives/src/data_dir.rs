@@ -137,11 +137,17 @@ impl DriveNode {
         reports.keys().copied().filter(is_crowded).collect()
     }
 
+    /// Whether one disk failure can affect both the drive and a data directory that is not mirrored.
+    pub(crate) fn is_beside_data_dir(&self, drive: &Drive) -> bool {
+        let own = self.data_dir_backing.as_ref();
+        own.is_some_and(|own| own.shares_disk(&drive.backing()))
+    }
+
     /// The drives that hold the data directory, or are receiving a copy.
     fn data_dir_holders<'a>(&self, local: &'a [LocalDrive]) -> Vec<&'a LocalDrive> {
         let Some(mirror) = &self.options.mirror else {
-            let is_shared =
-                |(_, drive): &&LocalDrive| Some(drive.health().device) == self.data_dir_device;
+            let pool = self.data_dir_backing.as_ref().map(|backing| backing.pool);
+            let is_shared = |(_, drive): &&LocalDrive| Some(drive.backing().pool) == pool;
             return local.iter().filter(is_shared).collect();
         };
         let mut legs = mirror.status().drives;
@@ -164,8 +170,8 @@ impl DriveNode {
             .filter_map(|(id, _)| Some((*id, self.drives().local(*id)?)))
             .collect();
         let holders = self.data_dir_holders(&local);
-        let devices: BTreeSet<u64> = holders.iter().map(|one| one.1.health().device).collect();
-        let is_shared = |(_, drive): &&LocalDrive| devices.contains(&drive.health().device);
+        let pools: BTreeSet<u64> = holders.iter().map(|one| one.1.backing().pool).collect();
+        let is_shared = |(_, drive): &&LocalDrive| pools.contains(&drive.backing().pool);
         let drives: Vec<u64> = local.iter().filter(is_shared).map(|(id, _)| id.0).collect();
         let copies = self.options.mirror.as_ref().map_or(1, |_| holders.len());
         // Otherwise a pack takes as much from these file systems as it frees there.
@@ -190,11 +196,21 @@ impl DriveNode {
             reserved: 2 * space.soft_mark,
             min_free: kept_from_fragments(space, returning, self.log.overlay_budget()),
             // Packing frees every copy, and a file system can hold several.
-            loose_bytes: freed_per_copy * (copies / devices.len().max(1)).max(1) as u64,
+            loose_bytes: freed_per_copy * (copies / pools.len().max(1)).max(1) as u64,
             crowded,
             used: self.data_dir_bytes() * copies as u64 / holders.len().max(1) as u64,
             holders: holders.iter().map(|(id, _)| id.0).collect(),
             snapshots: self.snapshot_state(),
+            pools: local
+                .iter()
+                .map(|(id, drive)| (id, drive.backing()))
+                .filter(|(_, backing)| !backing.is_whole_disk())
+                .map(|(id, backing)| (id.0, backing.pool))
+                .collect(),
+            quota_left: local
+                .iter()
+                .filter_map(|(id, drive)| Some((id.0, drive.quota_left()?)))
+                .collect(),
         };
         let mut measurements = Vec::new();
         for (id, drive) in &local {

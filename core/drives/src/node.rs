@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use minikv_base::env::clock::{self, Instant};
-use minikv_base::env::disk::Disk;
+use minikv_base::env::disk::{Backing, Disk};
 use minikv_base::ids::{GroupId, NodeId, PackId, VShard};
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
@@ -134,8 +134,8 @@ pub(crate) struct DriveNode {
     /// Whether this node's data directory has space, or is gaining some.
     pub is_freeing: AtomicBool,
     pub own_report: std::sync::OnceLock<OwnReport>,
-    /// The file system of the data directory, if it is known and there is no mirror.
-    pub data_dir_device: Option<u64>,
+    /// What the data directory is stored on, if that is known and there is no mirror.
+    pub data_dir_backing: Option<Backing>,
     /// What each node, including this one, last reported about its data directory.
     pub data_dirs: Mutex<BTreeMap<NodeId, DataDirSpace>>,
     /// Each group's position when this process first read it.
@@ -199,8 +199,8 @@ fn has_only_lost_drives(map: &DriveMap, node: NodeId) -> bool {
 impl DriveNode {
     pub(crate) fn new(context: NodeContext, recovered: Recovered) -> DriveNode {
         let is_plain = context.options.mirror.is_none() && !context.id.is_gateway();
-        let device = is_plain.then(|| context.disk.device(&context.data_dir));
-        let data_dir_device = device.transpose().unwrap_or_else(|error| {
+        let backing = is_plain.then(|| context.disk.backing(&context.data_dir));
+        let data_dir_backing = backing.transpose().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot tell whether drives share the data directory's file system");
             None
         });
@@ -209,7 +209,7 @@ impl DriveNode {
             context,
             reclaim: Mutex::default(),
             recovered,
-            data_dir_device,
+            data_dir_backing,
             data_dirs: Mutex::default(),
             start_positions: Mutex::default(),
             is_filling: AtomicBool::new(false),

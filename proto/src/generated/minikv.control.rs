@@ -41,6 +41,12 @@ pub struct DataDirSpace {
     /// Its node has recently worked on returning the space of deleted objects to the drives.
     #[prost(bool, tag = "13")]
     pub reclaiming: bool,
+    /// By drive: the pool that provides its free space, unless that is a whole disk.
+    #[prost(btree_map = "fixed64, fixed64", tag = "14")]
+    pub pools: ::prost::alloc::collections::BTreeMap<u64, u64>,
+    /// By drive: what was freed since a write exceeded a disk quota.
+    #[prost(btree_map = "fixed64, uint64", tag = "15")]
+    pub quota_left: ::prost::alloc::collections::BTreeMap<u64, u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
@@ -204,7 +210,7 @@ pub struct Condition {
     /// What deleted objects will return to its data directory.
     #[prost(uint64, tag = "2")]
     pub reclaimable_bytes: u64,
-    /// The file system of its data directory. 0: unknown.
+    /// The file system or pool of its data directory. 0: unknown.
     #[prost(uint64, tag = "3")]
     pub device: u64,
     #[prost(uint64, tag = "4")]

@@ -1014,7 +1014,7 @@ pub struct Drive {
     pub capacity: u64,
     #[prost(enumeration = "DriveState", tag = "6")]
     pub state: i32,
-    /// The lowest ID among the node's drives that share this drive's file system.
+    /// The lowest ID among the node's drives that share a file system or disk with this one.
     #[prost(fixed64, tag = "7")]
     pub device: u64,
 }

@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::disk::Backing;
 use minikv_base::env::task::JoinHandle;
 use minikv_base::ids::{DriveId, VShard};
 use minikv_proto::drive::{DriveReport, KnownDrives, NodeDrives};
@@ -219,6 +220,19 @@ impl LocalDrives {
             path.drive.close();
         }
         self.node.drives().set_local(Vec::new());
+    }
+
+    /// For each online drive, the lowest ID among the drives with which it counts as one failure.
+    pub(crate) fn failure_domains(&self) -> BTreeMap<DriveId, DriveId> {
+        let online = |path: Arc<DrivePath>| Some((path.drive.online_id()?, path.drive.backing()));
+        let online: BTreeMap<DriveId, Backing> =
+            self.paths().into_iter().filter_map(online).collect();
+        let (ids, backings): (Vec<DriveId>, Vec<Backing>) = online.into_iter().unzip();
+        let mut lowest = BTreeMap::new();
+        let drives = ids.into_iter().zip(Backing::failure_domains(&backings));
+        drives
+            .map(|(id, domain)| (id, *lowest.entry(domain).or_insert(id)))
+            .collect()
     }
 
     /// The state of the drives as it was last seen. Does no I/O.

@@ -18,13 +18,7 @@ impl LocalDrives {
     /// The row that an online drive should have, if it is this node's.
     pub(crate) fn row_of(&self, path: &DrivePath, map: &DriveMap) -> Option<row::Drive> {
         let (id, health) = (path.drive.online_id()?, path.drive.health());
-        let others = self
-            .paths()
-            .into_iter()
-            .filter(|other| other.drive.health().device == health.device);
-        let device = others
-            .filter_map(|other| other.drive.online_id())
-            .fold(id, DriveId::min);
+        let device = self.failure_domains().remove(&id).unwrap_or(id);
         let known = map.drives.get(&id);
         // ZFS and btrfs report a capacity that changes with every write.
         let is_close = |capacity: &u64| capacity.abs_diff(health.capacity) < health.capacity / 20;

@@ -187,9 +187,8 @@ impl DriveManager {
 
     fn report_single_copy(&self, report: &mut NodeDrives) {
         let paths = self.local.paths();
-        let mut healths = paths.iter().map(|path| path.drive.health());
-        let is_on_a_drive = healths.any(|health| {
-            health.offline.is_none() && Some(health.device) == self.node.data_dir_device
+        let is_on_a_drive = paths.iter().any(|path| {
+            path.drive.online_id().is_some() && self.node.is_beside_data_dir(&path.drive)
         });
         report.data_dir_copies = is_on_a_drive.into();
         let mut paths = paths.iter().map(|path| path.drive.path());
@@ -210,12 +209,13 @@ impl DriveManager {
     }
 
     fn report_mirror(&self, status: &MirrorStatus, report: &mut NodeDrives) {
-        let in_sync = status.in_sync();
+        let (in_sync, domains) = (status.in_sync(), self.local.failure_domains());
         // The mirror rarely accesses a drive without a copy, so it may not know that one has failed.
         let working_device = |path: &PathBuf| {
             let health = self.local.find(path)?.drive.health();
             let is_writable = health.read_only.is_none() || health.free == 0;
-            (health.offline.is_none() && is_writable).then_some(health.device)
+            let domain = domains.get(&health.id?)?;
+            (health.offline.is_none() && is_writable).then_some(domain.0)
         };
         let devices: BTreeSet<u64> = in_sync.iter().filter_map(working_device).collect();
         let members = status.drives.iter().filter(|drive| drive.online);

@@ -170,10 +170,10 @@ impl DriveManager {
         })
     }
 
-    /// The file system of the data directory, if it is known and there is no mirror.
+    /// The file system or pool of the data directory, if it is known and there is no mirror.
     #[doc(hidden)]
     pub fn data_dir_device(&self) -> Option<u64> {
-        self.node.data_dir_device
+        Some(self.node.data_dir_backing.as_ref()?.pool)
     }
 
     /// Closes the drives. The node stops the jobs.

@@ -277,7 +277,7 @@ impl DriveManager {
                 )
             });
             (status.choice, status.scheme) = (listed.choice, scheme::target(topology));
-            status.drives = list_drives(&map, &listed, &reports, &totals.uses);
+            status.drives = list_drives(&map, &listed, &space, &reports, &totals.uses);
             self.correct_conditions(&mut status);
             let copies = reports.values().map(|report| report.data_dir_copies);
             let mut data_dirs = space.data_dirs.clone();
@@ -481,12 +481,13 @@ fn problem(report: &DriveReport) -> Option<String> {
 fn list_drives(
     map: &DriveMap,
     topology: &Topology,
+    space: &DriveSpace,
     reports: &NodeReports,
     uses: &BTreeMap<DriveId, DriveUse>,
 ) -> Vec<DriveStatus> {
-    let mut per_device: BTreeMap<(u64, u64), u64> = BTreeMap::new();
+    let mut per_pool: BTreeMap<(u64, u64), u64> = BTreeMap::new();
     for drive in topology.drives.values().filter(|drive| drive.is_online) {
-        *per_device.entry((drive.node, drive.device)).or_default() += 1;
+        *per_pool.entry(space.pool_of(drive)).or_default() += 1;
     }
     let mut drives = Vec::new();
     for (row, drive) in map.drives.values().zip(topology.drives.values()) {
@@ -501,7 +502,7 @@ fn list_drives(
         if drive.state == DriveState::Removed && used.fragments == 0 {
             continue;
         }
-        let sharing = *per_device.get(&(drive.node, drive.device)).unwrap_or(&1);
+        let sharing = *per_pool.get(&space.pool_of(drive)).unwrap_or(&1);
         drives.push(DriveStatus {
             number: Some(row.number),
             node: row.node,
@@ -609,7 +610,7 @@ fn add_warnings(status: &mut ErasureStatus, topology: &Topology, reports: &NodeR
     }
     for ((node, _), count) in devices.into_iter().filter(|(_, count)| *count > 1) {
         status.warnings.push(format!(
-            "{count} drives of node {node} are on the same file system, and count as one failure; put each drive on its own disk, and check that all disks are mounted"
+            "{count} drives of node {node} are on the same file system, pool or disk, and count as one failure; put each drive on its own disk, and check that all disks are mounted"
         ));
     }
     for (node, report) in reports {

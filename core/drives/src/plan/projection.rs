@@ -18,6 +18,9 @@ use super::topology::DriveInfo;
 /// Each scheme takes these fractions of what still fits, because the reserves grow with the data.
 const STEP_DIVISORS: [u64; 4] = [2, 2, 2, 1];
 
+/// `DriveSpace::pool_of` for every drive.
+type Pools = BTreeMap<DriveId, (u64, u64)>;
+
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SpaceProjection {
     /// Bytes of objects that can still be packed. Loose data will take some of them.
@@ -38,6 +41,10 @@ impl DriveSpace {
             is_loose_limited: scheme::waits_for_a_node(&self.topology),
             ..SpaceProjection::default()
         };
+        let drives = self.topology.drives.values();
+        let pools: Pools = drives
+            .map(|drive| (drive.id, self.pool_of(drive)))
+            .collect();
         // The copies of a data directory on each drive's file system.
         let mut copies: BTreeMap<u64, u64> = BTreeMap::new();
         for (node, dir) in &mut self.data_dirs {
@@ -47,16 +54,16 @@ impl DriveSpace {
             );
             let returning = condition.map_or(loose, |condition| condition.reclaimable_bytes);
             let is_mirrored = condition.is_some_and(|condition| condition.device == 0);
-            let holders = dir
-                .holders
-                .iter()
-                .filter_map(|id| self.topology.drives.get(&DriveId(*id)));
-            let devices: Vec<u64> = holders.map(|drive| drive.device).collect();
+            for (id, left) in &dir.quota_left {
+                if let Some(drive) = self.topology.drives.get_mut(&DriveId(*id)) {
+                    drive.free = drive.free.min(*left);
+                }
+            }
             for id in &dir.drives {
                 if let Some(drive) = self.topology.drives.get_mut(&DriveId(*id)) {
-                    let here = devices
-                        .iter()
-                        .filter(|device| is_mirrored && **device == drive.device);
+                    let here = dir.holders.iter().filter(|holder| {
+                        is_mirrored && pools.get(&DriveId(**holder)) == pools.get(&drive.id)
+                    });
                     let here = here.count().max(1) as u64;
                     drive.free = drive.free.saturating_add(returning * here);
                     copies.insert(*id, here);
@@ -67,7 +74,7 @@ impl DriveSpace {
         let narrower = fallback.into_iter().flat_map(scheme::and_narrower);
         for scheme in scheme::writable(&self.topology).into_iter().chain(narrower) {
             for divisor in STEP_DIVISORS {
-                let bytes = self.fill(scheme, divisor);
+                let bytes = self.fill(scheme, divisor, &pools);
                 projection.packable_bytes += bytes;
                 if bytes <= projection.packable_bytes / 1024 {
                     break;
@@ -92,7 +99,7 @@ impl DriveSpace {
     }
 
     /// Adds a fraction of the packs that fit, and returns their bytes of objects.
-    fn fill(&mut self, scheme: Scheme, divisor: u64) -> u64 {
+    fn fill(&mut self, scheme: Scheme, divisor: u64, pools: &Pools) -> u64 {
         let available = self.available(SpaceUse::Packing);
         let drives = available.working().into_iter();
         let mut drives: Vec<_> = drives
@@ -100,15 +107,15 @@ impl DriveSpace {
             .collect();
         let per_slot = largest_slot(&drives, scheme, available.needed);
         distribute(&mut drives, scheme, available.needed, per_slot);
-        let mut per_device: BTreeMap<(u64, u64), u64> = BTreeMap::new();
+        let mut per_pool: BTreeMap<(u64, u64), u64> = BTreeMap::new();
         for (drive, bytes) in drives {
-            *per_device.entry((drive.node, drive.device)).or_default() += bytes / divisor;
+            *per_pool.entry(pools[&drive.id]).or_default() += bytes / divisor;
             if let Some(drive) = self.topology.drives.get_mut(&drive.id) {
                 drive.fragment_bytes += bytes / divisor;
             }
         }
         for drive in self.topology.drives.values_mut() {
-            let taken = per_device.get(&(drive.node, drive.device));
+            let taken = per_pool.get(&pools[&drive.id]);
             drive.free = drive.free.saturating_sub(*taken.unwrap_or(&0));
         }
         per_slot / divisor * scheme.data() as u64
@@ -145,17 +152,28 @@ fn distribute(drives: &mut [(&DriveInfo, u64)], scheme: Scheme, needed: Toleranc
 
 #[cfg(test)]
 mod tests {
+    use minikv_base::ids::NodeId;
+    use minikv_proto::control::DataDirSpace;
+
     use super::*;
     use crate::plan::topology::Topology;
 
     /// Sizes are in TiB, so that the working space does not matter.
     fn packable(nodes: u64, sizes: &[u64], change: fn(&mut DriveInfo)) -> u64 {
+        packable_with(nodes, sizes, change, BTreeMap::new())
+    }
+
+    fn packable_with(
+        nodes: u64,
+        sizes: &[u64],
+        change: fn(&mut DriveInfo),
+        data_dirs: BTreeMap<NodeId, DataDirSpace>,
+    ) -> u64 {
         let mut topology = Topology::uniform(nodes, sizes.len() as u64 / nodes);
         for (drive, size) in topology.drives.values_mut().zip(sizes) {
             (drive.capacity, drive.free) = (size << 40, size << 40);
             change(drive);
         }
-        let data_dirs = BTreeMap::new();
         (DriveSpace {
             topology,
             data_dirs,
@@ -172,6 +190,21 @@ mod tests {
         assert_eq!(packable(1, &[10, 10, 10, 10, 30, 30], |_| ()), 40);
         assert_eq!(packable(1, &[10, 10, 30, 30, 30, 30], |_| ()), 40 + 2 * 20);
         assert_eq!(packable(3, &[10, 10, 10, 10, 30, 30], |_| ()), 40);
+    }
+
+    #[test]
+    fn partitions_of_one_disk_add_their_space_up_to_their_quotas() {
+        let on_one_disk = |report: &DataDirSpace| {
+            let reports = BTreeMap::from([(NodeId(1), report.clone())]);
+            packable_with(1, &[10; 6], |drive| drive.device = 1, reports)
+        };
+        let mut report = DataDirSpace {
+            pools: (1..=6).map(|id| (id, 100 + id)).collect(),
+            ..DataDirSpace::default()
+        };
+        assert_eq!(on_one_disk(&report), 40);
+        report.quota_left = (1..=6).map(|id| (id, 1 << 40)).collect();
+        assert_eq!(on_one_disk(&report), 4);
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! Always true:
 //! * work that can wait stops before new data does, so it never fills the store;
 //! * loose data counts as free space for its own packing;
-//! * drives on one file system share its free space.
+//! * drives on one file system or pool share its free space.
 //!
 //! Elsewhere: the limit that a drive enforces itself, because reports are never quite current
 //! (`data_dir`).
@@ -27,7 +27,7 @@ use super::health::{drive_of, must_move};
 use super::placement::{self, Purpose};
 use super::scheme;
 use super::tasks::{self, SlotMoves};
-use super::topology::Topology;
+use super::topology::{DriveInfo, Topology};
 
 /// Drains and conversions leave this fraction of a drive to new data.
 const HEADROOM_DIVISOR: u64 = 16;
@@ -195,16 +195,24 @@ pub(crate) struct DriveSpace {
 }
 
 impl DriveSpace {
+    /// Equal for drives that share their free space. Those on one disk do, unless their node reports
+    /// separate pools.
+    pub(crate) fn pool_of(&self, drive: &DriveInfo) -> (u64, u64) {
+        let reported = self.data_dirs.get(&NodeId(drive.node));
+        let pool = reported.and_then(|dir| dir.pools.get(&drive.id.0));
+        (drive.node, pool.copied().unwrap_or(drive.device))
+    }
+
     /// The drives, each with only the free space that this work may use.
     pub(crate) fn available(&self, space_use: SpaceUse) -> Topology {
-        let mut per_device: BTreeMap<(u64, u64), u64> = BTreeMap::new();
+        let mut per_pool: BTreeMap<(u64, u64), u64> = BTreeMap::new();
         for drive in self.topology.working() {
-            *per_device.entry((drive.node, drive.device)).or_default() += 1;
+            *per_pool.entry(self.pool_of(drive)).or_default() += 1;
         }
         let rebuild_share = placement::rebuild_shares(&self.topology);
         let mut available = self.topology.clone();
         for drive in available.drives.values_mut() {
-            let sharing = *per_device.get(&(drive.node, drive.device)).unwrap_or(&1);
+            let sharing = *per_pool.get(&self.pool_of(drive)).unwrap_or(&1);
             let data_dir = self.data_dirs.get(&NodeId(drive.node));
             let snapshots = data_dir.and_then(|dir| dir.snapshots.as_ref());
             let snapshots = snapshots.filter(|state| state.drives.contains_key(&drive.id.0));

@@ -232,9 +232,11 @@ impl SnapshotJob {
         let node = &self.node;
         let topology = node.topology_of(&node.drives().map(), &node.latest_reports());
         let online = node.drives().local_ids();
-        let device_of = |id: &DriveId| Some(node.drives().local(*id)?.health().device);
         let mut beside_data_dir = online.clone();
-        beside_data_dir.retain(|id| device_of(id) == node.data_dir_device);
+        beside_data_dir.retain(|id| {
+            let drive = node.drives().local(*id);
+            drive.is_some_and(|drive| node.is_beside_data_dir(&drive))
+        });
         let mut drives = node.snapshots.drives.lock();
         // A drive whose snapshots are not read yet may be a holder.
         let is_known = online.iter().all(|drive| drives.contains_key(drive));

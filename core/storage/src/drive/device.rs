@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use minikv_base::env::descriptors;
-use minikv_base::env::disk::{DirLock, Disk, Open};
+use minikv_base::env::disk::{Backing, DirLock, Disk, Open};
 use minikv_base::ids::DriveId;
 use minikv_proto::drive::Label;
 use parking_lot::Mutex;
@@ -40,6 +40,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const NOT_RESPONDING: &str = "it is not responding";
 /// With more suspect files than this, all files are checked instead.
 const MAX_SUSPECTS: usize = 4096;
+/// Small files may still fit after a quota has rejected a large one. If this much does, it was raised.
+const QUOTA_RAISED_BYTES: u64 = 64 << 20;
 
 /// What is known about a drive. Reading it does no I/O.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -92,6 +94,9 @@ pub(super) struct DriveState {
     pub fsyncs: RecentFsyncs,
     /// The last file whose verification timed out, and how many times in a row.
     pub stalled: Mutex<Option<(FragmentName, u32)>>,
+    backing: Mutex<Backing>,
+    /// The bytes in fragment files and the capacity when a write last exceeded a quota.
+    at_quota: Mutex<Option<(u64, u64)>>,
     lock: Mutex<Option<Box<dyn DirLock>>>,
     suspects: Mutex<Suspects>,
     changed: Notify,
@@ -122,6 +127,8 @@ impl Drive {
                 appends: Appends::default(),
                 fsyncs: RecentFsyncs::default(),
                 stalled: Mutex::default(),
+                backing: Mutex::new(Backing::new(0, [])),
+                at_quota: Mutex::default(),
                 lock: Mutex::default(),
                 suspects: Mutex::default(),
                 changed: Notify::new(),
@@ -137,6 +144,23 @@ impl Drive {
 
     pub fn health(&self) -> DriveHealth {
         self.state.health.lock().clone()
+    }
+
+    /// The pool and the disks that held it at the last probe.
+    #[doc(hidden)]
+    pub fn backing(&self) -> Backing {
+        self.state.backing.lock().clone()
+    }
+
+    /// What was freed since a write exceeded a quota. The free space does not reflect every quota.
+    /// `None`: no quota was exceeded, or it has changed since.
+    #[doc(hidden)]
+    pub fn quota_left(&self) -> Option<u64> {
+        let (health, mut at_quota) = (self.health(), self.state.at_quota.lock());
+        *at_quota = at_quota.filter(|(held, capacity)| {
+            *capacity == health.capacity && health.fragment_bytes < held + QUOTA_RAISED_BYTES
+        });
+        at_quota.map(|(held, _)| held.saturating_sub(health.fragment_bytes))
     }
 
     /// The median fsync latency. `None`: there were too few recently.
@@ -397,15 +421,21 @@ impl DriveState {
                 // The page cache can outlive the device.
                 file.read_uncached_at(&mut [0], 0)?;
             }
-            Ok((contents, disk.space(path)?, disk.device(path)?))
+            Ok((
+                contents,
+                disk.space(path)?,
+                disk.device(path)?,
+                disk.backing(path)?,
+            ))
         });
         let mut health = self.health.lock();
         let why = match probed {
-            Ok((DriveContents::Labeled(found), space, device))
+            Ok((DriveContents::Labeled(found), space, device, backing))
                 if Some(DriveId(found.drive)) == health.id =>
             {
                 (health.capacity, health.free) = (space.capacity, space.free);
                 health.device = device;
+                *self.backing.lock() = backing;
                 return Ok(());
             }
             Ok((DriveContents::Labeled(_), ..)) => "it now holds a different drive".to_owned(),
@@ -446,7 +476,11 @@ impl DriveState {
 
     pub(super) fn write_failed(&self, error: &io::Error) -> DriveError {
         let mut health = self.health.lock();
-        let why = if crate::mirrored_file::is_full(error) {
+        let why = if error.kind() == ErrorKind::QuotaExceeded {
+            health.free = 0;
+            *self.at_quota.lock() = Some((health.fragment_bytes, health.capacity));
+            "it is full; raise its disk quota, or add a drive".to_owned()
+        } else if crate::mirrored_file::is_full(error) {
             health.free = 0;
             "it is full; free space on its file system, or add a drive".to_owned()
         } else {

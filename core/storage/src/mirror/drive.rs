@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use minikv_base::env::disk::{DirLock, Disk, File, Open, remove_or_set_aside};
+use minikv_base::env::disk::{Backing, DirLock, Disk, File, Open, remove_or_set_aside};
 use parking_lot::Mutex;
 
 use super::label::{BadLabel, DriveId, FILE_BYTES, Label};
@@ -145,7 +145,8 @@ pub(super) struct Drive {
     pub path: PathBuf,
     pub disk: Arc<dyn Disk>,
     pub workers: Arc<Workers>,
-    pub device: u64,
+    device: u64,
+    pub backing: Backing,
     /// A label file, kept open to notice when the drive is wiped.
     witness: Arc<dyn File>,
     lock: Mutex<Option<Box<dyn DirLock>>>,
@@ -192,6 +193,7 @@ impl Drive {
                 .open(&first, Open::Read)
                 .or_else(|_| disk.open(&second, Open::Read))?;
             let (device, lock) = (disk.device(&dir)?, Mutex::new(lock));
+            let backing = disk.backing(&dir)?;
             let is_prepared = AtomicBool::new(seen.is_none());
             Ok(Arc::new(Drive {
                 id,
@@ -199,6 +201,7 @@ impl Drive {
                 disk,
                 workers,
                 device,
+                backing,
                 witness,
                 lock,
                 is_prepared,

@@ -246,7 +246,7 @@ fn choose_drive(mirror: &Mirror, mut candidates: Vec<Arc<Drive>>) -> Arc<Drive> 
         let shares_device = state
             .legs
             .iter()
-            .any(|leg| leg.drive.device == drive.device);
+            .any(|leg| leg.drive.backing.shares_disk(&drive.backing));
         let failures = state
             .troubles
             .get(&drive.path)

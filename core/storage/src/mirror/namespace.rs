@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use minikv_base::env::disk::{DirEntry, DirLock, Disk, File, Open, Space, remove_or_set_aside};
+use minikv_base::env::disk::{
+    Backing, DirEntry, DirLock, Disk, File, Open, Space, remove_or_set_aside,
+};
 use rustix::io::Errno;
 
 use super::drive::Leg;
@@ -382,6 +384,13 @@ impl Disk for MirroredDisk {
             // The mirror is on no single device.
             Some(_) => Ok(u64::MAX),
             None => self.mirror.disk.device(dir),
+        }
+    }
+
+    fn backing(&self, dir: &Path) -> io::Result<Backing> {
+        match self.mirror.relative(dir)? {
+            Some(_) => Ok(Backing::new(self.device(dir)?, [])),
+            None => self.mirror.disk.backing(dir),
         }
     }
 

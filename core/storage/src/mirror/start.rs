@@ -114,7 +114,7 @@ async fn create(
     let earlier_on_device = |at: &usize| {
         drives[..*at]
             .iter()
-            .filter(|other| other.device == drives[*at].device)
+            .filter(|other| other.backing.shares_disk(&drives[*at].backing))
             .count()
     };
     let mut order: Vec<usize> = (0..drives.len()).collect();

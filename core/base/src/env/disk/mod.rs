@@ -13,6 +13,7 @@
 //! * after a failed `sync_data`, the state of every byte written since the last successful one is
 //!   unknown. Never retry it.
 
+mod backing;
 mod memory;
 mod path;
 mod real;
@@ -24,6 +25,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use backing::Backing;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 pub use memory::MemoryDisk;
@@ -42,7 +44,7 @@ pub enum Open {
     CreateNew,
 }
 
-/// Size of a file system, in bytes.
+/// Size of a file system, or of a quota within it, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Space {
     pub capacity: u64,
@@ -91,6 +93,11 @@ pub trait Disk: Send + Sync + 'static {
     /// Identifies the file system that holds `dir`, until the machine restarts.
     fn device(&self, _dir: &Path) -> io::Result<u64> {
         Ok(0)
+    }
+    /// The pool and the disks that hold `dir`. Does not wake a sleeping disk.
+    #[doc(hidden)]
+    fn backing(&self, dir: &Path) -> io::Result<Backing> {
+        Ok(Backing::new(self.device(dir)?, []))
     }
     /// Makes a directory's entries durable.
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;

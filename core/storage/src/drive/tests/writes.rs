@@ -134,6 +134,24 @@ fn fragment_is_durable_although_an_fsync_failed_when_its_drive_was_first_attache
 }
 
 #[test]
+fn drive_at_a_quota_has_only_the_space_that_is_freed_afterward() {
+    minikv_sim::run(1, async {
+        let ((_, disk, drive), file) = (new_drive().await, small_fragment().1);
+        store(&drive, name(0), &file).await.unwrap();
+        assert_eq!(drive.quota_left(), None);
+        let exceeded = std::io::Error::from(rustix::io::Errno::DQUOT);
+        assert_unavailable::<()>(Err(drive.state.write_failed(&exceeded)), "quota");
+        drive.attach(label()).await.unwrap();
+        assert_eq!(drive.quota_left(), Some(0));
+        drive.remove(name(0)).await.unwrap();
+        assert_eq!(drive.quota_left(), Some(file.len() as u64));
+        disk.set_capacity(1 << 30);
+        drive.probe().await.unwrap();
+        assert_eq!(drive.quota_left(), None);
+    });
+}
+
+#[test]
 fn duplicate_pieces_are_written_once() {
     minikv_sim::run(1, async {
         let ((_, disk, drive), file) = (new_drive().await, small_fragment().1);

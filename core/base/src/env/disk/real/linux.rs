@@ -26,9 +26,8 @@ pub(super) struct LinuxFile {
 }
 
 pub(super) fn disable_copy_on_write(dir: &Path) -> io::Result<()> {
-    const BTRFS: u64 = 0x9123_683E;
     let dir = fs::File::open(dir)?;
-    if rustix::fs::fstatfs(&dir)?.f_type as u64 & 0xFFFF_FFFF != BTRFS {
+    if rustix::fs::fstatfs(&dir)?.f_type as u64 & 0xFFFF_FFFF != super::btrfs::MAGIC {
         return Ok(());
     }
     let flags = rustix::fs::ioctl_getflags(&dir)?;

@@ -18,12 +18,16 @@
 )]
 
 #[cfg(target_os = "linux")]
+mod btrfs;
+#[cfg(target_os = "linux")]
 mod direct;
 #[cfg(target_os = "linux")]
 mod linux;
 mod portable;
 #[cfg(test)]
 mod tests;
+#[cfg(target_os = "linux")]
+mod topology;
 
 use std::ffi::OsString;
 use std::fs;
@@ -144,6 +148,16 @@ impl Disk for RealDisk {
         Ok(fs::metadata(dir)?.dev())
     }
 
+    #[cfg(target_os = "linux")]
+    fn backing(&self, dir: &Path) -> io::Result<super::Backing> {
+        let (device, subvolume) = (self.device(dir)?, btrfs::subvolume(dir));
+        Ok(topology::backing(
+            &topology::read_text,
+            device,
+            subvolume.as_ref(),
+        ))
+    }
+
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         async move {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -156,10 +170,19 @@ impl Disk for RealDisk {
     fn space(&self, dir: &Path) -> io::Result<Space> {
         let stat = rustix::fs::statvfs(dir)?;
         // Not `f_bfree`, which includes space reserved for root.
-        Ok(Space {
+        let space = Space {
             capacity: stat.f_blocks * stat.f_frsize,
             free: stat.f_bavail * stat.f_frsize,
-        })
+        };
+        #[cfg(target_os = "linux")]
+        if let Some(subvolume) = btrfs::subvolume(dir) {
+            return Ok(topology::within_quota(
+                &topology::read_text,
+                &subvolume,
+                space,
+            ));
+        }
+        Ok(space)
     }
 
     #[cfg(target_os = "linux")]
