@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use http::Method;
 use minikv_admin::http::drives::DriveListResponse;
+use minikv_base::env::disk::{Disk, RealDisk};
 
 use super::destination::parent;
 use crate::client::{CliClient, ClientCall};
@@ -60,6 +61,12 @@ pub async fn shared_disk(dir: &Path, server: &ServerConnection) -> Option<PathBu
     if device(&found) == device("/") {
         return None;
     }
+    let backing = RealDisk.backing(&found).ok()?;
+    let shares_disk = |path: &Path| {
+        RealDisk
+            .backing(path)
+            .is_ok_and(|other| other.shares_disk(&backing))
+    };
     let call = ClientCall::new(Method::GET)
         .service("minikv")
         .path("/admin/v1/drives");
@@ -76,5 +83,5 @@ pub async fn shared_disk(dir: &Path, server: &ServerConnection) -> Option<PathBu
         .map(|drive| PathBuf::from(drive.path));
     paths
         .chain([server.data_dir.clone()])
-        .find(|path| device(path) == device(&found) && is_of_a_store(path))
+        .find(|path| shares_disk(path) && is_of_a_store(path))
 }

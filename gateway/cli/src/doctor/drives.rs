@@ -1,10 +1,12 @@
 //! Checks the drives of all nodes, and the redundancy of the data on them.
 
+use std::path::Path;
+
 use http::Method;
 use minikv_admin::http::drives::{DriveFinding, ErasureResponse, Severity};
 use minikv_admin::http::status::Status;
 
-use super::{Finding, Verdict};
+use super::{Finding, Verdict, machine};
 use crate::client::{CliClient, ClientCall};
 use crate::connection::ServerConnection;
 use crate::erasure;
@@ -12,8 +14,8 @@ use crate::erasure;
 const NAME: &str = "drives";
 
 /// Reports nothing for a store without drives, or if the status cannot be read. Other checks report
-/// a server that does not respond.
-pub async fn look(target: &ServerConnection) -> Vec<Finding> {
+/// a server that does not respond. `is_local`: the server runs on this machine.
+pub async fn look(target: &ServerConnection, is_local: bool) -> Vec<Finding> {
     let get = |path| ClientCall::new(Method::GET).path(path).service("minikv");
     let Ok(client) = CliClient::admin(target.clone()) else {
         return Vec::new();
@@ -28,6 +30,14 @@ pub async fn look(target: &ServerConnection) -> Vec<Finding> {
     };
     let report = &response.report;
     let mut found: Vec<Finding> = report.findings.iter().map(finding).collect();
+    // Examining a failed drive could block.
+    let own = report.drives.iter().filter(|drive| {
+        is_local && drive.free.is_some() && u64::from_str_radix(&status.node, 16) == Ok(drive.node)
+    });
+    for what in own.filter_map(|drive| machine::unsuitable_file_system(Path::new(&drive.path))) {
+        let fix = "replace it with a drive on a local disk with ext4 or XFS: see `minikv drive replace --help`";
+        found.push(Finding::warns(NAME, format!("drive {what}"), fix));
+    }
     // If packing is blocked, the report already says why.
     for job in status
         .failing_jobs

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use minikv_base::env::disk::{Disk, RealDisk, Space};
 use rustix::process::{Resource, getrlimit};
 
 use super::Finding;
@@ -79,12 +80,15 @@ fn cannot(name: &'static str, what: &str, dir: &Path, cause: &io::Error) -> Find
 }
 
 fn room(dir: &Path) -> Finding {
-    match rustix::fs::statvfs(dir) {
-        Err(cause) => cannot("room", "inspect", dir, &cause.into()),
-        Ok(stat) => {
-            let free = stat.f_bavail * stat.f_frsize;
-            let all = stat.f_blocks * stat.f_frsize;
-            let what = format!("{} free of {} at {}", size(free), size(all), dir.display());
+    match RealDisk.space(dir) {
+        Err(cause) => cannot("room", "inspect", dir, &cause),
+        Ok(Space { capacity, free }) => {
+            let what = format!(
+                "{} free of {} at {}",
+                size(free),
+                size(capacity),
+                dir.display()
+            );
             match free < LITTLE_ROOM {
                 true => Finding::warns(
                     "room",
@@ -159,12 +163,17 @@ fn has_nocow(_: &Path) -> bool {
     false
 }
 
-fn doubtful_disk(dir: &Path) -> Option<Finding> {
+/// Says why the directory's file system is unsuitable for a store, if it is.
+pub fn unsuitable_file_system(dir: &Path) -> Option<String> {
     let kind = file_system(dir)?;
     let (_, name, why) = DOUBTFUL.iter().find(|(number, _, _)| *number == kind)?;
+    Some(format!("{} is on {name}: {why}", dir.display()))
+}
+
+fn doubtful_disk(dir: &Path) -> Option<Finding> {
     Some(Finding::warns(
         "disk",
-        format!("{} is on {name}: {why}", dir.display()),
+        unsuitable_file_system(dir)?,
         "put the data directory on a local disk with ext4 or XFS: --data-dir DIR",
     ))
 }

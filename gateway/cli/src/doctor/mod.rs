@@ -113,11 +113,12 @@ async fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, Failure> {
         .profile_name(&Environment::of_process())
         .is_some()
         || !is_loopback(&target.s3);
-    if !is_remote || args.target.data_dir.is_some() {
+    let is_local = !is_remote || args.target.data_dir.is_some();
+    if is_local {
         findings.extend(machine::look(&target.data_dir));
     }
     findings.extend(server::look(&target).await);
-    let mut of_drives = drives::look(&target).await;
+    let mut of_drives = drives::look(&target, is_local).await;
     findings.extend(cluster::look(&target, &mut of_drives).await);
     findings.extend(of_drives);
     findings.extend(backups::look(&target).await);

@@ -172,13 +172,15 @@ fn of_node(facts: &StoreFacts, node: &NodeLine) -> Option<u64> {
         .or(facts.conditions.values().next())?
         .reserved_bytes;
     let reclaimable = condition.map_or(0, |condition| condition.reclaimable_bytes);
+    let free = node.disk.map(|disk| disk.free_bytes);
+    let own = free.map(|free| free.saturating_add(reclaimable).saturating_sub(reserved));
+    // If it rejects data although its file system reports free space, it has reached a quota.
+    if node.disk_full && (own == Some(0) || free > Some(reserved)) {
+        return Some(0);
+    }
     let space = match facts.projection.shared_free_bytes.get(&node.id) {
         Some(space) => *space,
-        None => node
-            .disk?
-            .free_bytes
-            .saturating_add(reclaimable)
-            .saturating_sub(reserved),
+        None => own?,
     }
     .min(LARGEST_DISK);
     Some(if facts.projection.is_loose_limited {

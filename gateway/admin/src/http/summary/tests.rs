@@ -90,6 +90,17 @@ fn nodes_on_one_file_system_share_it() {
 }
 
 #[test]
+fn node_at_a_quota_that_its_file_system_hides_has_no_free_space() {
+    let mut facts = store(&[900], &[&[1]]);
+    facts.cluster.nodes[0].disk_full = true;
+    assert_eq!(free(&facts), Some(0));
+    facts.has_drives = true;
+    facts.projection.packable_bytes = 1000;
+    facts.erasure = Some(ErasureOverview::default());
+    assert_eq!(free(&facts), Some(0));
+}
+
+#[test]
 fn data_directory_adds_only_what_the_drives_leave() {
     let mut facts = store(&[300], &[&[1]]);
     facts.has_drives = true;
