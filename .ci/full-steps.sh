@@ -118,7 +118,7 @@ step_accidents_nodes() { accident_tests --full clocks: node_restores:; }
 step accidents-links full 30 simulator
 step_accidents_links() { accident_tests --full cut_links: foreign_files:; }
 step accidents-disks full 30 simulator
-step_accidents_disks() { accident_tests --full space: drives: mirror:; }
+step_accidents_disks() { accident_tests --full space: drives: mirror: file_systems:; }
 
 step accidents-direct full 30 simulator
 step_accidents_direct() { accident_tests --full direct_writes: data_dir_snapshots:; }

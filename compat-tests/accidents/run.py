@@ -33,6 +33,7 @@ TOPICS = [
     "data_dir_snapshots",
     "cut_links",
     "foreign_files",
+    "file_systems",
     "cost_of_large_tables",
     "memory_and_file_limits",
     "overload",
