@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use minikv_base::ids::NodeId;
-use minikv_proto::control::{Condition, DriveLatency, ReadCondition, request, response};
+use minikv_proto::control::{
+    Certificates, Condition, DriveLatency, ReadCondition, request, response,
+};
 use minikv_storage::log::packed_len;
 
 use crate::Node;
@@ -46,7 +48,15 @@ impl Node {
                 .walker
                 .as_ref()
                 .map_or(0, |walker| walker.counts().trouble.len() as u64),
+            certificates: Some(self.certificates.lock().clone()),
         }
+    }
+
+    /// Records the certificates that the server uses, for the summary.
+    #[doc(hidden)]
+    pub fn update_certificates(&self, update: impl FnOnce(&mut Certificates)) {
+        let mut certificates = self.certificates.lock();
+        update(&mut certificates);
     }
 
     /// The longest length of a segment. The soft mark is two of them, and two memtable budgets.

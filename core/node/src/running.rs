@@ -82,6 +82,7 @@ pub struct Node {
     pub(super) file_checks: FileChecks,
     pub(super) upkeep: UpkeepRuns,
     pub(super) audit_tenant: std::sync::OnceLock<minikv_base::ids::TenantId>,
+    pub(super) certificates: Mutex<minikv_proto::control::Certificates>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// The lock on the data directory, released when the node has stopped.
     lock: Mutex<Option<Box<dyn DirLock>>>,
@@ -112,6 +113,7 @@ impl Node {
         let in_cluster = Arc::new(AtomicBool::new(parts.transport.is_none()));
         let node = Arc::new(Node {
             audit_tenant: Default::default(),
+            certificates: Mutex::default(),
             compaction: Compaction::new(&parts.log),
             in_cluster,
             transport: parts.transport,

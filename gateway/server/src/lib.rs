@@ -201,7 +201,10 @@ async fn serve(
     inputs: OperatorInputs,
 ) -> Result<(), ServeError> {
     let config = store.config();
-    let certificate = certificate.or_local_authority(config, &store.data_dir.root)?;
+    let mut certificate = certificate.or_local_authority(config, &store.data_dir.root)?;
+    if let Some(watched) = &mut certificate.watched {
+        watched.attach(&store.node, config);
+    }
     service_manager::keep_alive();
     let tls = certificate.tls(config)?;
     let Some((sockets, root)) = store

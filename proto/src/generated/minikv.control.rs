@@ -225,6 +225,8 @@ pub struct Condition {
     /// The same for each online drive for which it is known.
     #[prost(message, repeated, tag = "8")]
     pub drives: ::prost::alloc::vec::Vec<DriveLatency>,
+    #[prost(message, optional, tag = "20")]
+    pub certificates: ::core::option::Option<Certificates>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DriveLatency {
@@ -232,6 +234,30 @@ pub struct DriveLatency {
     pub path: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub fsync_us: u64,
+}
+/// The certificates that a node uses. Those that it does not have are absent.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Certificates {
+    /// What it presents to clients, starting with its own.
+    #[prost(message, repeated, tag = "1")]
+    pub chain: ::prost::alloc::vec::Vec<Validity>,
+    /// The CA of `--tls auto`.
+    #[prost(message, optional, tag = "2")]
+    pub ca: ::core::option::Option<Validity>,
+    /// That CA's certificate before its last renewal, which clients may still have.
+    #[prost(message, optional, tag = "3")]
+    pub previous_ca: ::core::option::Option<Validity>,
+    /// What it presents to other nodes.
+    #[prost(message, optional, tag = "4")]
+    pub node: ::core::option::Option<Validity>,
+}
+/// In Unix seconds, inclusive.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Validity {
+    #[prost(uint64, tag = "1")]
+    pub not_before: u64,
+    #[prost(uint64, tag = "2")]
+    pub not_after: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadLatencies {}

@@ -24,7 +24,7 @@ use zeroize::Zeroizing;
 use super::address::parse_peer;
 use super::membership::{ClusterMember, JoinTarget, MemberError, admitted};
 use super::token::{JoinRole, TokenError};
-use super::{LONG_RETRY_DELAY, renewal_due};
+use super::{LONG_RETRY_DELAY, renewal_due, report_certificate};
 
 fn invited(config: &Config) -> Result<JoinTarget, MemberError> {
     let join = config.join.as_ref().map_or("", |join| join.expose());
@@ -80,13 +80,23 @@ pub(super) async fn renew(
         };
         let result = renewed(&config, &key, &network).await;
         match job.report(result.map_err(JobError::transient)) {
-            Some(()) => issued = now,
+            Some(certificate) => {
+                issued = now;
+                if let Some(node) = node.upgrade() {
+                    report_certificate(&node, &certificate);
+                }
+            }
             None => tokio::time::sleep(LONG_RETRY_DELAY).await,
         }
     }
 }
 
-async fn renewed(config: &Config, key: &str, network: &ClusterNetwork) -> Result<(), MemberError> {
+/// Returns the new certificate.
+async fn renewed(
+    config: &Config,
+    key: &str,
+    network: &ClusterNetwork,
+) -> Result<String, MemberError> {
     let mut invited = invited(config)?;
     // The nodes listed with the token may have been replaced since startup.
     let links = network.links().into_iter();
@@ -95,5 +105,5 @@ async fn renewed(config: &Config, key: &str, network: &ClusterNetwork) -> Result
     let key = NodeKey::from_pem(key)?;
     let joined = invited.ask(&key, &JoinRequest::default()).await?;
     network.renew(&joined.certificate_pem)?;
-    Ok(())
+    Ok(joined.certificate_pem)
 }

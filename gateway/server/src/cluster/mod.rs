@@ -45,7 +45,7 @@ use minikv_net::{Authority, ClusterNetwork, Membership, NetError, NodeKey};
 use minikv_node::{Node, NodeOptions};
 use zeroize::Zeroizing;
 
-use crate::tls::renew;
+use crate::tls::{renew, validity};
 
 /// The interval between certificate renewals. Certificates are valid for 90 days.
 const RENEWAL: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -153,6 +153,7 @@ impl ClusterNode {
 
     /// Like `open`, but with the data directory on any disk.
     pub(crate) fn open_in(&self, node: &Arc<Node>, config: &Config, data_dir: DiskPath) {
+        report_certificate(node, &self.member.file.certificate);
         let renewal = node.kv().jobs().register("node-certificate");
         if self.is_gateway() {
             let (key, network) = (self.member.file.key.clone(), Arc::downgrade(&self.network));
@@ -173,6 +174,12 @@ impl ClusterNode {
         };
         tokio::spawn(keeper.run(renewal));
     }
+}
+
+/// Reports the dates of the certificate that this node or gateway presents to nodes.
+fn report_certificate(node: &Node, pem: &str) {
+    let validity = validity::from_pem(pem.as_bytes());
+    node.update_certificates(|certificates| certificates.node = validity);
 }
 
 /// Waits until a certificate from the Unix time `issued` is old, or is dated in the future because the
@@ -257,6 +264,7 @@ impl CertificateRenewer {
         file.authority_key = Zeroizing::default();
         file.write(&self.data_dir)?;
         network.renew(&file.certificate)?;
+        report_certificate(node, &file.certificate);
         Ok(now)
     }
 

@@ -1,25 +1,28 @@
 //! `--tls auto`: a local CA, and certificates for this server.
 //!
 //! ```text
-//!   DATA/tls/ca-key.pem   the CA's key, created once; only its owner can read it
-//!   DATA/tls/ca.pem       the CA's certificate, which clients must trust
+//!   DATA/tls/ca-key.pem        the CA's key, created once; only its owner can read it
+//!   DATA/tls/ca.pem            the CA's certificate, which clients must trust
+//!   DATA/tls/ca-previous.pem   the certificate before the last renewal, kept to warn of its expiry
 //! ```
 //! The server's own key is generated at every start and kept only in memory.
 //!
 //! Always true:
 //! * the CA stays the same after restarts, changes of address, and the loss of `ca.pem`, which is written again from its key;
+//! * a renewal keeps the key and the name, so a client's old `ca.pem` works until it expires;
 //! * a lost key is never replaced silently, because clients would no longer trust the server;
 //! * the CA signs only certificates of this server, for this machine's names and the configured ones.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use minikv_base::env::disk::DiskPath;
 use minikv_model::config::Config;
 use minikv_model::object::dates;
 use minikv_model::object::etag::hex;
+use minikv_proto::control::Validity;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
@@ -30,12 +33,17 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 use sha2::{Digest, Sha256};
 
+use super::validity;
 use crate::atomic_file;
 
 const DAY: u64 = 86_400;
 /// The CA's lifetime. It is ten years, because every client needs a new CA certificate when the old
 /// one expires.
 const CA_DAYS: u64 = 3_652;
+/// A start renews the CA's certificate if it expires within this many days.
+const CA_RENEWAL_DAYS: u64 = 365;
+/// Clients limit the size of a handshake, and a node of Kubernetes can have an address per service.
+const MAX_INTERFACE_ADDRESSES: usize = 1_000;
 /// 2026-01-01. The CA's lifetime counts from this date if the clock shows an earlier one.
 const EARLIEST_CA: u64 = 1_767_225_600;
 /// The lifetime of a server certificate. Browsers reject certificates that are valid for longer.
@@ -62,10 +70,13 @@ pub enum AuthorityError {
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     ca_cert: PathBuf,
+    pub(super) validity: Option<Validity>,
+    pub(super) previous_validity: Option<Validity>,
 }
 
 impl Authority {
-    /// Opens the CA of this data directory, or creates one. `now` is in Unix time.
+    /// Opens the CA of this data directory, or creates one, and renews it if that is due. `now` is in
+    /// Unix time.
     pub fn open(data_dir: impl Into<DiskPath>, now: u64) -> Result<Authority, AuthorityError> {
         let dir = data_dir.into().join("tls");
         let io = |file: &DiskPath| {
@@ -76,11 +87,12 @@ impl Authority {
             .create_dir_with_mode(&dir.path, 0o755)
             .map_err(io(&dir))?;
         let path = dir.join("ca.pem");
-        let cert = match path.read() {
-            Ok(pem) => Some(pem),
-            Err(cause) if cause.kind() == io::ErrorKind::NotFound => None,
-            Err(cause) => return Err(io(&path)(cause)),
+        let read = |file: &DiskPath| match file.read() {
+            Ok(pem) => Ok(Some(pem)),
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(cause) => Err(io(file)(cause)),
         };
+        let cert = read(&path)?;
         let key_path = dir.join("ca-key.pem");
         let key = match key_path.read_to_string() {
             Ok(text) => KeyPair::from_pem(&text).map_err(|_| AuthorityError::InvalidKey {
@@ -108,8 +120,29 @@ impl Authority {
             let cert = params.self_signed(&key)?;
             atomic_file::write(&path, cert.pem().as_bytes(), 0o644).map_err(io(&path))?;
         }
+        let previous = dir.join("ca-previous.pem");
+        if let Some(old) = read(&path)?.filter(|pem| is_renewal_due(pem, now)) {
+            let new = params.self_signed(&key)?.pem();
+            let renewed = atomic_file::write(&previous, &old, 0o644)
+                .and_then(|()| atomic_file::write(&path, new.as_bytes(), 0o644));
+            let path = path.display();
+            match renewed {
+                Ok(()) => {
+                    tracing::warn!(%path, "renewed the CA's certificate; give it to clients, because their copies expire")
+                }
+                // A server with a full disk must still start.
+                Err(error) => {
+                    tracing::error!(%path, %error, "cannot renew the CA's certificate; the next start tries again")
+                }
+            }
+        }
         let ca_cert = std::fs::canonicalize(path.real_path()).map_err(io(&path))?;
+        let validity = read(&path)?.and_then(|pem| validity::from_pem(&pem));
+        let previous = read(&previous)?.and_then(|pem| validity::from_pem(&pem));
         Ok(Authority {
+            validity,
+            // They are the same if a renewal was interrupted.
+            previous_validity: previous.filter(|previous| Some(*previous) != validity),
             issuer: Issuer::new(params, key),
             ca_cert,
         })
@@ -138,6 +171,10 @@ impl Authority {
     }
 }
 
+fn is_renewal_due(pem: &[u8], now: u64) -> bool {
+    validity::from_pem(pem).is_some_and(|valid| valid.not_after < now + CA_RENEWAL_DAYS * DAY)
+}
+
 /// Whether a PEM file holds the certificate of this key.
 fn belongs(pem: &[u8], key: &KeyPair) -> bool {
     let cert = CertificateDer::from_pem_slice(pem).ok();
@@ -161,6 +198,9 @@ fn ca_params(key: &KeyPair, now: u64) -> CertificateParams {
     // The CA is created once, so it must remain valid if the clock turns out to be wrong.
     valid_for(&mut params, now.max(EARLIEST_CA), CA_DAYS);
     params.not_before = date_time_ymd(1975, 1, 1);
+    // The default depends only on the key, and Firefox rejects two certificates with the same
+    // issuer and serial number.
+    params.serial_number = Some(now.max(EARLIEST_CA).into());
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
@@ -187,7 +227,12 @@ pub fn names(config: &Config) -> Vec<String> {
     let mut names: Vec<String> = ["localhost", "*.localhost", "127.0.0.1", "::1"]
         .map(str::to_owned)
         .into();
-    for addr in [config.s3_addr.0, config.http_addr.0] {
+    let website = config.website_addr.as_ref().map(|addr| addr.0);
+    let mut interfaces: Option<Vec<IpAddr>> = None;
+    for addr in [config.s3_addr.0, config.http_addr.0]
+        .into_iter()
+        .chain(website)
+    {
         if addr.ip().is_unspecified() {
             let host = rustix::system::uname();
             names.extend(
@@ -204,6 +249,13 @@ pub fn names(config: &Config) -> Vec<String> {
                     .into_iter()
                     .filter_map(own_address)
                     .map(|ip| ip.to_string()),
+            );
+            let all = interfaces.get_or_insert_with(interface_addresses).iter();
+            let accepted = all.filter(|ip| ip.is_ipv4() || addr.is_ipv6());
+            names.extend(
+                accepted
+                    .take(MAX_INTERFACE_ADDRESSES)
+                    .map(IpAddr::to_string),
             );
         } else {
             names.push(addr.ip().to_canonical().to_string());
@@ -223,8 +275,22 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(fits)
 }
 
-/// This machine's outbound address. Connecting a UDP socket consults the routing table and sends
-/// nothing.
+/// Without the link-local addresses of IPv6, which every virtual interface of a container host has.
+fn interface_addresses() -> Vec<IpAddr> {
+    static WARNING: Once = Once::new();
+    match if_addrs::get_if_addrs() {
+        Ok(interfaces) => interfaces.iter().map(if_addrs::Interface::ip).collect(),
+        Err(error) => {
+            WARNING.call_once(|| {
+                tracing::warn!(%error, "cannot list the network interfaces, so --tls auto certifies only the address of the default route; allow AF_NETLINK sockets");
+            });
+            Vec::new()
+        }
+    }
+}
+
+/// This machine's outbound address, which is known even if a sandbox hides the interfaces. Connecting
+/// a UDP socket consults the routing table and sends nothing.
 fn own_address(listening: SocketAddr) -> Option<IpAddr> {
     let far = match listening.ip() {
         IpAddr::V4(_) => "192.0.2.1:9",
@@ -286,6 +352,58 @@ mod tests {
             let params = ca_params(&key, wrong);
             assert!((params.not_before..params.not_after).contains(&today));
         }
+    }
+
+    #[test]
+    fn ca_is_renewed_in_its_last_year_and_old_copies_still_verify_the_server() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |name: &str| std::fs::read(dir.path().join("tls").join(name)).unwrap();
+        let first = Authority::open(dir.path(), NOW).unwrap();
+        let (old, end) = (read("ca.pem"), first.validity.unwrap().not_after);
+        let early = Authority::open(dir.path(), end - 366 * DAY).unwrap();
+        assert!(read("ca.pem") == old && early.previous_validity.is_none());
+
+        let now = end - 364 * DAY;
+        let renewed = Authority::open(dir.path(), now).unwrap();
+        let new = read("ca.pem");
+        assert_eq!(renewed.validity.unwrap().not_after, now + CA_DAYS * DAY);
+        assert_eq!(read("ca-previous.pem"), old);
+        let leaf = renewed.issue(&["localhost".to_owned()], now).unwrap();
+        let mut serials = Vec::new();
+        for pem in [&old, &new] {
+            let ca = CertificateDer::from_pem_slice(pem).unwrap();
+            let (_, parsed) = x509_parser::parse_x509_certificate(&ca).unwrap();
+            serials.push(parsed.raw_serial().to_vec());
+            let mut roots = rustls::RootCertStore::empty();
+            roots.add(ca.clone()).unwrap();
+            rustls::client::verify_server_cert_signed_by_trust_anchor(
+                &rustls::server::ParsedCertificate::try_from(&leaf.cert[0]).unwrap(),
+                &roots,
+                &[],
+                rustls::pki_types::UnixTime::since_unix_epoch(std::time::Duration::from_secs(now)),
+                crate::tls::provider().signature_verification_algorithms.all,
+            )
+            .unwrap();
+        }
+        assert_ne!(serials[0], serials[1]);
+
+        let restarted = Authority::open(dir.path(), now + DAY).unwrap();
+        assert_eq!(read("ca.pem"), new);
+        assert_eq!(restarted.previous_validity, first.validity);
+    }
+
+    #[test]
+    fn failed_renewal_keeps_the_ca_and_the_next_start_renews_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let old = Authority::open(dir.path(), NOW).unwrap().validity;
+        let after_expiry = old.unwrap().not_after + DAY;
+        let obstacle = dir.path().join("tls/ca.pem.new");
+        std::fs::create_dir_all(obstacle.join("not-empty")).unwrap();
+        let failed = Authority::open(dir.path(), after_expiry).unwrap();
+        assert_eq!((failed.validity, failed.previous_validity), (old, None));
+        std::fs::remove_dir_all(obstacle).unwrap();
+        let renewed = Authority::open(dir.path(), after_expiry).unwrap();
+        assert!(renewed.validity.unwrap().not_after > after_expiry);
     }
 
     /// A damaged key is not replaced silently: clients would no longer trust the server.

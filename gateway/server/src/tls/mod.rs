@@ -3,7 +3,7 @@
 //! ```text
 //!   --tls-cert, --tls-key  ─> pair ──┐
 //!                                     ├─> CurrentCertificate ─> handshake ─> HTTP/1.1
-//!   --tls auto ─> authority ─> leaf ─┘       ^ renew: when files change, or a leaf is halfway to expiry
+//!   --tls auto ─> authority ─> leaf ─┘       ^ renew: when files or addresses change, or a leaf is halfway to expiry
 //! ```
 //! Always true: an invalid new pair is never used. The old one stays in use, and the reason is logged.
 //!
@@ -13,6 +13,7 @@ pub mod authority;
 pub mod pair;
 pub mod renew;
 pub(crate) mod startup;
+pub mod validity;
 
 pub use minikv_listener::tls::{Tls, current, is_http2, provider, secured};
 

@@ -1,5 +1,5 @@
 //! Replaces the certificate while the server runs: when its files change, or when a `--tls auto`
-//! certificate is halfway to expiry or the clock was set back.
+//! certificate is halfway to expiry, an address has changed or the clock was set back.
 //!
 //! A new pair is written as two files, one after the other, so a check may find a certificate and
 //! key that do not match. In that case the old pair stays in use, the error is logged, and loading
@@ -7,21 +7,25 @@
 
 use std::path::Path;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use futures::future::{Either, select};
 use minikv_base::env::clock;
 use minikv_base::jobs::{Job, JobError, Jobs};
+use minikv_model::config::Config;
+use minikv_node::Node;
 use rustls::sign::CertifiedKey;
 use tokio::sync::Notify;
 
-use super::authority::{Authority, AuthorityError, LEAF_DAYS};
+use super::authority::{self, Authority, AuthorityError, LEAF_DAYS};
 use super::current::CurrentCertificate;
 use super::pair::{Pair, PairError};
+use super::validity;
 use crate::shutdown::{Phase, Stop};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 pub enum CertificateSource {
     Files(Pair),
@@ -91,6 +95,10 @@ pub struct WatchedCertificate {
     error: Option<JobError>,
     current: Arc<CurrentCertificate>,
     at_once: Arc<Notify>,
+    /// Reports the certificate's dates in the summary.
+    node: Weak<Node>,
+    /// The settings that the names of `--tls auto` depend on, and when the names were last listed.
+    listed: Option<(Config, clock::Instant)>,
 }
 
 impl WatchedCertificate {
@@ -105,7 +113,45 @@ impl WatchedCertificate {
             error: None,
             current,
             at_once: Arc::default(),
+            node: Weak::new(),
+            listed: None,
         })
+    }
+
+    /// From now on, reports each certificate to `node`, and follows the machine's addresses.
+    pub(crate) fn attach(&mut self, node: &Arc<Node>, config: &Config) {
+        self.node = Arc::downgrade(node);
+        self.listed = Some((config.clone(), clock::now()));
+        self.report();
+    }
+
+    fn report(&self) {
+        let Some(node) = self.node.upgrade() else {
+            return;
+        };
+        let chain = validity::from_chain(&self.current.get().cert);
+        node.update_certificates(|certificates| {
+            certificates.chain = chain;
+            if let CertificateSource::Auto(authority, _) = &self.source {
+                certificates.ca = authority.validity;
+                certificates.previous_ca = authority.previous_validity;
+            }
+        });
+    }
+
+    /// Returns whether the names have changed. DHCP and VPNs add addresses after the start.
+    fn update_names(&mut self) -> bool {
+        let (CertificateSource::Auto(_, names), Some((config, listed_at))) =
+            (&mut self.source, &mut self.listed)
+        else {
+            return false;
+        };
+        if listed_at.elapsed() < ADDRESS_INTERVAL {
+            return false;
+        }
+        *listed_at = clock::now();
+        let before = std::mem::replace(names, authority::names(config));
+        before != *names
     }
 
     pub fn current(&self) -> Arc<CurrentCertificate> {
@@ -145,7 +191,9 @@ impl WatchedCertificate {
 
     fn refresh(&mut self) {
         let version = self.source.version();
-        let is_new = version != self.seen || is_from_the_future(self.loaded_at, now());
+        let is_new = self.update_names()
+            || version != self.seen
+            || is_from_the_future(self.loaded_at, now());
         if !is_new && self.error.is_none() {
             return;
         }
@@ -156,6 +204,7 @@ impl WatchedCertificate {
             Ok(key) if key.cert == self.current.get().cert => {}
             Ok(key) => {
                 self.current.replace(key);
+                self.report();
                 tracing::info!("a new TLS certificate is in use");
             }
             Err(error) => {
