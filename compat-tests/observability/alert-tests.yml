@@ -59,6 +59,20 @@ tests:
               summary: "Disks that are slow: 2"
               description: "They delay writes, and may be failing. `minikv status` names them."
       - { alertname: MinikvStoreHasSlowDisk, eval_time: 65m, exp_alerts: [] }
+  - name: certificates enter their warning periods after ten minutes
+    interval: 1m
+    input_series:
+      - { series: 'minikv_store_certificate_expiry_timestamp_seconds{namespace="objects",service="store-minikv-nodes"}', values: 1210200+0x20 }
+      - { series: 'minikv_store_ca_certificate_expiry_timestamp_seconds{namespace="objects",service="store-minikv-nodes"}', values: 7776600+0x20 }
+      - { series: 'minikv_store_node_certificate_expiry_timestamp_seconds{namespace="objects",service="store-minikv-nodes"}', values: 1210200+0x20 }
+    promql_expr_test:
+      - { expr: &expiring 'count by (alertname) (ALERTS{alertname=~".*Expiring"})', eval_time: 9m, exp_samples: [] }
+      - expr: *expiring
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="MinikvCertificateExpiring"}', value: 1 }
+          - { labels: '{alertname="MinikvCaExpiring"}', value: 1 }
+          - { labels: '{alertname="MinikvNodeCertificateExpiring"}', value: 1 }
   - name: no pod has ever run
     promql_expr_test:
       - { expr: *firing, eval_time: 20m, exp_samples: [{ labels: '{alertname="MinikvPodsMissing"}', value: 1 }] }

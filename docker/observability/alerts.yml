@@ -115,6 +115,27 @@ groups:
         annotations:
           summary: "Only {{ $value | humanizePercentage }} of the usable space is free"
           description: "Delete objects and noncurrent versions, or add capacity."
+      - alert: MinikvCertificateExpiring
+        expr: min by (job) (minikv_store_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A TLS certificate has less than 14 days left"
+          description: "`minikv status` names it. Replace the files of `tls-cert` and `tls-key`; the server reloads them."
+      - alert: MinikvCaExpiring
+        expr: min by (job) (minikv_store_ca_certificate_expiry_timestamp_seconds) - time() < 90 * 86400
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The automatic CA has less than 90 days left"
+          description: "Clients need a renewed tls/ca.pem. `minikv status` shows the next step."
+      - alert: MinikvNodeCertificateExpiring
+        expr: min by (job) (minikv_store_node_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A node certificate has less than 14 days left"
+          description: "Its automatic renewal is failing. `minikv status` names the node."
       - alert: MinikvBackupOverdue
         expr: max by (job) (minikv_backup_overdue) > 0
         for: 15m

@@ -15,6 +15,74 @@ fn write_pair(dir: &std::path::Path, name: &str) -> String {
     made.cert.pem()
 }
 
+/// Writes a chain whose certificates are valid between these days, counted from today. Only the
+/// dates matter, so each certificate is self-signed.
+fn write_chain(dir: &std::path::Path, days: &[(i64, i64)]) {
+    let now = minikv::serve::tls::renew::now();
+    let at = |day: i64| {
+        let seconds = now.checked_add_signed(day * 86_400).unwrap();
+        rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds)
+    };
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let mut chain = String::new();
+    for &(first, last) in days {
+        let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params.not_before = at(first);
+        params.not_after = at(last);
+        chain.push_str(&params.self_signed(&key).unwrap().pem());
+    }
+    std::fs::write(dir.join("cert.pem"), chain).unwrap();
+    std::fs::write(dir.join("key.pem"), key.serialize_pem()).unwrap();
+}
+
+/// Also for a command that does not trust the certificate, and so gets no response from the server.
+#[test]
+fn status_and_doctor_report_certificates_that_are_invalid_or_expire_soon() {
+    let [dir, other] = [(), ()].map(|()| tempfile::tempdir().unwrap());
+    let dir = dir.path();
+    write_pair(other.path(), "other.example");
+    let other_ca = other.path().join("cert.pem");
+    let untrusted = |command| [command, "--ca-cert", other_ca.to_str().unwrap()];
+    let stdout = |args: &[&str]| process::text(&process::run(dir, args).stdout);
+    write_chain(dir, &[(-100, -10)]);
+    let flags = ["--tls-cert", "cert.pem", "--tls-key", "key.pem"];
+    let _server = Server::spawn(dir, &flags, &[]).unwrap();
+    assert!(ok(dir, &["status"]).contains("the TLS certificate of this server expired on"));
+    for (days, state, verdict, words) in [
+        (vec![(1, 90)], "degraded", "FAILS", "is not valid until"),
+        (vec![(-85, 5)], "warning", "WARNS", "expires on"),
+        (
+            vec![(-1, 90), (-100, -1)],
+            "degraded",
+            "FAILS",
+            "certificate 2 in the TLS chain",
+        ),
+        (vec![(-100, -10)], "degraded", "FAILS", "expired on"),
+    ] {
+        write_chain(dir, &days);
+        Poller::within_secs(20).until_blocking(words, || {
+            let json = stdout(&["status", "--json"]);
+            json.contains(words) && json.contains(state)
+        });
+        let status = ok(dir, &["status"]);
+        assert!(status.contains("needs attention"), "{status}");
+        let (code, error) = fails(dir, &untrusted("status"));
+        assert!(code == 1 && error.contains(words), "{error}");
+        for report in [stdout(&["doctor"]), stdout(&untrusted("doctor"))] {
+            let mut lines = report.lines();
+            assert!(
+                lines.any(|line| line.starts_with(verdict) && line.contains(words)),
+                "{report}"
+            );
+            assert!(!report.contains("the certificate is valid"), "{report}");
+        }
+    }
+    write_chain(dir, &[(-1, 90), (-1, 900)]);
+    Poller::within_secs(20).until_blocking("a renewal ends the problem", || {
+        stdout(&["status"]).contains("online and healthy")
+    });
+}
+
 /// With one flag, every command and every snippet uses https and the local CA.
 #[test]
 fn tls_auto_needs_one_flag_and_nothing_else() {

@@ -8,7 +8,7 @@ use minikv_admin::http::summary::StoreSummary;
 use minikv_model::config::Environment;
 pub(super) use minikv_model::object::byte_size::size;
 
-use super::client::{CliClient, ClientCall};
+use super::client::{CliClient, ClientCall, expiry};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::erasure::finding_text;
 use super::exit::{Exit, Failure};
@@ -36,14 +36,19 @@ pub async fn run(args: StatusArgs, output: Output) -> Result<(), Failure> {
         &Environment::of_process(),
         Prefer::Environment,
     )?;
+    let endpoint = target.http()?.clone();
     let client = CliClient::admin(target)?;
-    let (_, answer) = client
+    let sent = client
         .send(
             ClientCall::new(Method::GET)
                 .path("/admin/v1/status")
                 .service("minikv"),
         )
-        .await?;
+        .await;
+    let answer = match sent {
+        Ok((_, answer)) => answer,
+        Err(failure) => return Err(expiry::explain(failure, &endpoint).await),
+    };
     let unreadable = |cause: serde_json::Error| {
         Failure::new(
             Exit::Failure,

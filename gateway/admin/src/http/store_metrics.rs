@@ -15,7 +15,7 @@ const MAX_BUCKETS: usize = 500;
 /// A metric's name, its description, and how to get its value.
 type Gauge<T> = (&'static str, &'static str, fn(&T) -> Option<u64>);
 
-const OF_STORE: [Gauge<StoreSummary>; 19] = [
+const OF_STORE: [Gauge<StoreSummary>; 22] = [
     (
         "store_healthy",
         "1 if minikv status reports no problem",
@@ -116,6 +116,21 @@ const OF_STORE: [Gauge<StoreSummary>; 19] = [
             let all = store.standbys.as_ref()?;
             Some(all.iter().filter(|one| one.missing_items > 0).count() as u64)
         },
+    ),
+    (
+        "store_certificate_expiry_timestamp_seconds",
+        "Unix time when the first certificate in any node's TLS chain expires; absent without TLS",
+        |store| store.first_expiry.chain,
+    ),
+    (
+        "store_ca_certificate_expiry_timestamp_seconds",
+        "Unix time when the CA certificate of --tls auto expires, or the previous one that clients may still have",
+        |store| store.first_expiry.ca,
+    ),
+    (
+        "store_node_certificate_expiry_timestamp_seconds",
+        "Unix time when the first certificate for connections between nodes expires; absent without a cluster",
+        |store| store.first_expiry.node,
     ),
 ];
 

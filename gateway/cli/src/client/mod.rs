@@ -12,6 +12,7 @@ pub mod body;
 mod call;
 pub mod endpoint;
 mod error_response;
+pub(crate) mod expiry;
 pub(crate) mod pages;
 pub(crate) mod presence;
 pub(crate) mod same_store;
@@ -352,13 +353,14 @@ impl CliClient {
             Exit::Failure,
             format!("TLS handshake with {} failed: {cause}", self.endpoint),
         );
-        if certificate_error(cause).is_some() {
-            failure.fix(self.side.unknown_certificate())
-        } else {
-            failure.fix(
-                "check that this is an HTTPS port; for plain HTTP, use http:// in the endpoint",
-            )
-        }
+        failure.fix(match certificate_error(cause) {
+            Some(
+                CertificateError::ExpiredContext { .. }
+                | CertificateError::NotValidYetContext { .. },
+            ) => "renew the server's certificate, or correct this machine's clock",
+            Some(_) => self.side.unknown_certificate(),
+            None => "check that this is an HTTPS port; for plain HTTP, use http:// in the endpoint",
+        })
     }
 }
 

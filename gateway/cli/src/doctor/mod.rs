@@ -5,6 +5,7 @@
 //! * a check removes everything that it wrote.
 
 mod backups;
+mod certificates;
 mod cluster;
 mod drives;
 mod machine;
@@ -118,6 +119,7 @@ async fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, Failure> {
         findings.extend(machine::look(&target.data_dir));
     }
     findings.extend(server::look(&target).await);
+    findings.extend(certificates::look(&args.target, &target).await);
     let mut of_drives = drives::look(&target, is_local).await;
     findings.extend(cluster::look(&target, &mut of_drives).await);
     findings.extend(of_drives);

@@ -1,5 +1,4 @@
-//! Checks the server from a client's view: reachability, readiness, clock, certificate, and an
-//! object round trip.
+//! Checks the server from a client's view: reachability, readiness, clock, and an object round trip.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -18,7 +17,6 @@ use crate::exit::{Exit, Failure};
 /// Servers reject signatures that are more than 15 minutes old.
 const REFUSED_FROM: u64 = 15 * 60;
 const DOUBTFUL_FROM: u64 = 30;
-const RENEWED_BEFORE: Duration = Duration::from_secs(14 * 86_400);
 const OBJECT: &str = "there-and-back";
 const OBJECT_BYTES: usize = 4_096;
 
@@ -27,9 +25,6 @@ pub async fn look(target: &ServerConnection) -> Vec<Finding> {
     match of_http_port(target).await {
         Ok(more) => found.extend(more),
         Err(failure) => found.push(Finding::fails("server", &failure)),
-    }
-    if target.s3.is_https() {
-        found.push(of_certificate(target).await);
     }
     found.push(match there_and_back(target).await {
         Ok(what) => Finding::ok("objects", what),
@@ -109,25 +104,6 @@ async fn damage(target: &ServerConnection) -> Vec<Finding> {
         .iter()
         .map(|line| Finding::fails("data", &Failure::new(Exit::Failure, &**line)));
     found.map(|finding| finding.fix("minikv verify")).collect()
-}
-
-async fn of_certificate(target: &ServerConnection) -> Finding {
-    let ends = async {
-        let client = CliClient::new(target.clone())?;
-        client.certificate_ends_within(RENEWED_BEFORE).await
-    };
-    match ends.await {
-        Ok(false) => Finding::ok(
-            "https",
-            "the certificate is valid for at least two more weeks",
-        ),
-        Ok(true) => Finding::warns(
-            "https",
-            "the certificate expires within two weeks",
-            "renew it in place: the server reloads the --tls-cert and --tls-key files",
-        ),
-        Err(failure) => Finding::fails("https", &failure),
-    }
 }
 
 /// Writes, reads and deletes an object in a temporary bucket.

@@ -35,14 +35,14 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use minikv_base::env::clock::timeout;
 use parking_lot::Mutex;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 
 use super::address::{self, AddressError, TargetUrl};
 use super::proxy::{Proxies, Proxy};
-use super::trust::Trusted;
+use super::trust::{Trusted, unverified_connector};
 
 /// The timeout for connecting to each address. Name lookup and the TLS handshake are allowed twice
 /// as long.
@@ -350,6 +350,22 @@ impl OutboundClient {
             Err(_) => Err(failed(io::ErrorKind::TimedOut.into())),
         }
     }
+}
+
+/// The certificates that a server presents, without verifying them. Sends nothing but the handshake.
+/// The connection is unguarded, so the URL must come from the command line.
+pub async fn presented_chain(url: &TargetUrl) -> Result<Vec<CertificateDer<'static>>, SendError> {
+    let failed = |cause: io::Error| SendError::Tls(url.authority().to_owned(), cause);
+    let name = ServerName::try_from(url.host().to_owned())
+        .map_err(|cause| failed(io::Error::new(io::ErrorKind::InvalidData, cause)))?;
+    let tls = unverified_connector().map_err(|cause| SendError::Trust(cause.to_string()))?;
+    let stream: Box<dyn Stream> = Box::new(connect_tcp(url, false).await?);
+    let secured = timeout(2 * CONNECT_TIMEOUT, tls.connect(name, stream))
+        .await
+        .map_err(|_| failed(io::ErrorKind::TimedOut.into()))?
+        .map_err(failed)?;
+    let chain = secured.get_ref().1.peer_certificates().unwrap_or_default();
+    Ok(chain.to_vec())
 }
 
 /// Connects to the first of a host's addresses that accepts.

@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::slow::SlowParts;
-use super::{SpaceSummary, StoreFacts};
+use super::{SpaceSummary, StoreFacts, certificates};
 use crate::http::cluster::clock_error;
 use crate::http::cluster_status::NodeLine;
 use crate::http::drives::Severity::{self, Error, Warning};
@@ -54,7 +54,7 @@ pub struct HealthSummary {
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StoreProblem {
-    /// `cluster`, `drives`, `space`, `events`, `replication`, `backup` or `standby`.
+    /// `cluster`, `drives`, `space`, `certificates`, `events`, `replication`, `backup` or `standby`.
     pub topic: String,
     #[serde(flatten)]
     pub finding: DriveFinding,
@@ -92,6 +92,7 @@ impl HealthSummary {
         list.deliveries();
         list.backup();
         list.standbys();
+        list.certificates();
         let mut problems = list.problems;
         problems.extend(of_drives.into_iter().map(|finding| StoreProblem {
             topic: "drives".to_owned(),
@@ -461,6 +462,19 @@ impl ProblemList<'_> {
                 format!("replication to \"{site}\" {what}"),
                 "`minikv replication status` shows why",
             );
+        }
+    }
+
+    fn certificates(&mut self) {
+        let facts = self.facts;
+        for (id, condition) in &facts.conditions {
+            let Some(of_node) = &condition.certificates else {
+                continue;
+            };
+            for finding in certificates::of_node(of_node, &self.name(*id), facts.now_ms / 1000) {
+                let topic = certificates::TOPIC.to_owned();
+                self.problems.push(StoreProblem { topic, finding });
+            }
         }
     }
 

@@ -9,6 +9,7 @@
 //! * a figure that is unknown is null, never guessed;
 //! * no answer names a bucket of a tenant, or an object.
 
+pub mod certificates;
 mod facts;
 mod health;
 mod recent;
@@ -27,6 +28,7 @@ use minikv_node::drives::Freshness;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::certificates::FirstExpiry;
 use self::facts::StoreFacts;
 pub use self::health::{HealthState, HealthSummary, StoreProblem};
 pub(super) use self::recent::RecentSummary;
@@ -46,6 +48,9 @@ pub struct StoreSummary {
     pub tolerance: ToleranceSummary,
     pub backup: BackupSummary,
     pub standbys: Option<Vec<StandbyLag>>,
+    /// Only for the metrics.
+    #[serde(skip)]
+    pub(crate) first_expiry: FirstExpiry,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -62,6 +67,7 @@ impl StoreSummary {
             space,
             tolerance: ToleranceSummary::new(facts),
             standbys: facts.standbys.clone(),
+            first_expiry: FirstExpiry::new(&facts.conditions, facts.now_ms / 1000),
             backup: BackupSummary {
                 text: facts
                     .backup
