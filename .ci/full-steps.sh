@@ -114,7 +114,7 @@ step_drive_pairs() {
 }
 
 step accidents-nodes full 30 simulator
-step_accidents_nodes() { accident_tests --full clocks: node_restores:; }
+step_accidents_nodes() { accident_tests --full clocks: certificates: node_restores:; }
 step accidents-links full 30 simulator
 step_accidents_links() { accident_tests --full cut_links: foreign_files:; }
 step accidents-disks full 30 simulator

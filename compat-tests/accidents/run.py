@@ -24,6 +24,7 @@ TOPICS = [
     "node_restores",
     "standby",
     "clocks",
+    "certificates",
     "healing",
     "reclaiming_garbage",
     "space",
