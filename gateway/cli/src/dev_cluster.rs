@@ -186,6 +186,7 @@ impl DevNode {
 }
 
 pub async fn run(args: DevClusterArgs, output: Output) -> Result<(), Failure> {
+    crate::drive_list::one_directory("--dir", &args.dir)?;
     let can_be_listed = args
         .dir
         .to_str()

@@ -16,7 +16,7 @@ pub struct ManArgs {
 }
 
 pub fn run(args: &ManArgs, output: Output) -> Result<(), Failure> {
-    let directory = &args.directory;
+    let directory = &crate::drive_list::one_directory("the output directory", &args.directory)?;
     let written = std::fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(super::command(), directory));
     written.map_err(|cause| {

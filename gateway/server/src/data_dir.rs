@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use minikv_base::env::Env;
 use minikv_base::env::disk::{DiskPath, RealDisk};
-use minikv_model::config::drives::{DATA_DIR_ON_DRIVE, expand};
-use minikv_model::config::{ConfigError, LoadedConfig};
+use minikv_model::config::drives::{DATA_DIR_ON_DRIVE, expand_with_home, names_drives};
+use minikv_model::config::{ConfigError, Environment, LoadedConfig, ServerRole};
 pub use minikv_storage::mirror::MirrorError;
 use minikv_storage::mirror::{MirrorOptions, MirroredDisk};
 
@@ -64,6 +64,15 @@ impl DataDirLocation {
     /// Interprets the `--data-dir` of a command.
     fn named_by(path: &Path, timeout: Duration) -> Result<DataDirLocation, MirrorError> {
         let plain = DataDirLocation::Plain(path.to_owned());
+        let list = path.to_str().unwrap_or_default();
+        let listed = || expand_with_home(list, &Environment::of_process());
+        if names_drives(path) {
+            let paths = listed().map_err(|error| MirrorError::Drive {
+                path: path.to_owned(),
+                cause: std::io::Error::other(error.to_string()),
+            })?;
+            return DataDirLocation::on(&drives::survey(&paths, timeout));
+        }
         if path.exists() {
             let is_drive = path.join("label").is_file() || path.join("mirror/label").is_file();
             if !is_drive || path.join("identity").exists() {
@@ -71,25 +80,32 @@ impl DataDirLocation {
             }
             return DataDirLocation::on(&drives::survey(&[path.to_owned()], timeout));
         }
-        let list = path
-            .to_str()
-            .filter(|text| text.contains(',') || (text.contains('{') && text.contains("...")));
-        // `/srv/a,b` is more likely a new directory with a comma in its name than two drives.
-        let may_be_one_name = list.is_some_and(|list| {
-            !list.contains('{') && !list.split(',').all(|item| item.starts_with('/'))
-        });
-        match list.map(expand) {
-            Some(Ok(paths)) => match DataDirLocation::on(&drives::survey(&paths, timeout))? {
-                DataDirLocation::Absent(_) if may_be_one_name => Ok(plain),
+        // `d1,d2` is a list only if those drives hold a store.
+        if list.contains(',')
+            && let Ok(paths) = listed()
+        {
+            return match DataDirLocation::on(&drives::survey(&paths, timeout))? {
+                DataDirLocation::Absent(_) => Ok(plain),
                 found => Ok(found),
-            },
-            Some(Err(_)) if may_be_one_name => Ok(plain),
-            Some(Err(error)) => Err(MirrorError::Drive {
-                path: path.to_owned(),
-                cause: std::io::Error::other(error),
-            }),
-            None => Ok(plain),
+            };
         }
+        Ok(plain)
+    }
+}
+
+/// Rejects a name for a new data directory, such as `d1,d2`, that commands take for the drives of a store.
+fn require_unambiguous(dir: &Path) -> Result<(), MirrorError> {
+    if dir.exists() {
+        return Ok(());
+    }
+    match DataDirLocation::named_by(dir, SURVEY_TIMEOUT)? {
+        DataDirLocation::Plain(found) if found == dir => Ok(()),
+        _ => Err(MirrorError::Drive {
+            path: dir.to_owned(),
+            cause: std::io::Error::other(
+                "it lists directories that hold a store\n  fix: give each drive its absolute path, or choose a name without commas",
+            ),
+        }),
     }
 }
 
@@ -138,6 +154,9 @@ impl DataDir {
     pub async fn of_server(loaded: &LoadedConfig) -> Result<DataDir, ServeError> {
         if !loaded.drives.hold_data_dir {
             grow::require_plain(&loaded.config)?;
+            if loaded.config.role == ServerRole::Node {
+                require_unambiguous(&loaded.config.data_dir)?;
+            }
             return Ok(DataDir::plain(&loaded.config.data_dir));
         }
         let found = drives::survey(&loaded.drives.paths, SURVEY_TIMEOUT);
@@ -270,8 +289,8 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use futures::future::{Either, select};
+    use minikv_model::config::load;
     use minikv_model::config::sources::ConfigArguments;
-    use minikv_model::config::{Environment, load};
 
     use super::*;
     use crate::banner::Ready;

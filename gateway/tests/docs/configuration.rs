@@ -21,6 +21,8 @@ So does a server with a weak root secret on a reachable address, unless [`allow-
 
 In a path, a leading `~` or `$HOME` means the home directory. If the literal path (`./~/minikv`) already holds data, the server
 keeps using it and logs a warning.
+
+`data-dir` may also be a [list of drives](../operations/drives.md#lists-of-drives).
 ";
 
 struct Topic {

@@ -2,5 +2,6 @@
 
 mod commands;
 mod failures;
+mod lists;
 mod maintenance;
 mod starts;

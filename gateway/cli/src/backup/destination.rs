@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use minikv_base::env::disk::is_system_entry;
 use minikv_base::env::task;
-use minikv_model::config::Environment;
+use minikv_model::config::{Environment, home};
 use minikv_server::atomic_file;
 
 use super::bucket::{BackupBucket, BackupBucketArgs};
@@ -68,7 +68,10 @@ impl BackupDestination {
         environment: &Environment,
     ) -> Result<BackupDestination, Failure> {
         match text.split_once("://") {
-            None if !text.is_empty() => Ok(BackupDestination::Dir(text.into())),
+            None if !text.is_empty() => {
+                let dir = home::expand("the backup destination", Path::new(text), environment)?;
+                Ok(BackupDestination::Dir(dir))
+            }
             Some((scheme, path)) if scheme.eq_ignore_ascii_case("s3") => {
                 let bucket = BackupBucket::find(path, args, environment)?;
                 Ok(BackupDestination::Bucket(Box::new(bucket)))

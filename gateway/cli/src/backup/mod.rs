@@ -103,6 +103,9 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
         return history::forget(&args.target.connection()?, label, output).await;
     }
     let place = find()?;
+    if let BackupDestination::Dir(dir) = &place {
+        crate::drive_list::one_directory("the backup destination", dir)?;
+    }
     if args.list {
         return list(&place, output).await;
     }

@@ -156,8 +156,9 @@ async fn from_backup(
         let what = format!("backup {name} is missing objects that were damaged when it was taken");
         return Err(Failure::new(Exit::Failure, what).fix(OR_ACCEPT));
     }
-    let listed = args.drives.as_deref().or(environment.get("MINIKV_DRIVES"));
+    let listed = drive_list::given(args.drives.as_deref(), &environment)?;
     let listed = listed
+        .as_deref()
         .map(drive_list::expand)
         .transpose()?
         .unwrap_or_default();

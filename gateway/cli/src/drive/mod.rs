@@ -167,6 +167,7 @@ fn change(id: u64, what: &str, force: bool) -> ClientCall {
 
 /// Resolves a relative path, which is meaningful only if the server runs on this machine.
 fn absolute(target: &ConnectionArgs, path: &Path) -> Result<String, Failure> {
+    let path = &crate::drive_list::one_directory("a new drive", path)?;
     let usage = |why: &str| Failure::new(Exit::Usage, format!("{}: {why}", path.display()));
     let server = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
     if path.is_relative() && !is_loopback(server.http()?) {

@@ -142,12 +142,13 @@ async fn restore(
 ) -> Result<(), Failure> {
     let environment = Environment::of_process();
     let dir = sources::data_dir(data_dir.as_deref(), &environment)?;
+    let dir = drive_list::one_directory("--data-dir", &dir)?;
     crate::standby::local::refuse(&dir)?;
-    let Some(listed) = drives.as_deref().or(environment.get("MINIKV_DRIVES")) else {
+    let Some(listed) = drive_list::given(drives.as_deref(), &environment)? else {
         let failure = Failure::new(Exit::Usage, "no drives are specified");
         return Err(failure.fix("list the store's drives with --drives DIRS"));
     };
-    let (env, drives) = (Env::real(), drive_list::expand(listed)?);
+    let (env, drives) = (Env::real(), drive_list::expand(&listed)?);
     let copied = restore_snapshot(env.disk.clone(), dir.clone(), drives);
     let restored = until_stopped(async { Ok(copied.await?) }, START_OVER).await?;
     for why in &restored.skipped {

@@ -28,7 +28,7 @@ use super::connection::{ConnectionArgs, Prefer, ServerConnection, strip_scheme};
 use super::exit::{Exit, Failure};
 use super::output::{Output, visible};
 use super::partial_file::PartialFile;
-use super::{get, interrupt};
+use super::{drive_list, get, interrupt};
 
 const PARALLEL: usize = 8;
 
@@ -71,7 +71,8 @@ struct ExportSummary {
     failed: u64,
 }
 
-pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
+pub async fn run(mut args: ExportArgs, output: Output) -> Result<(), Failure> {
+    args.dir = drive_list::one_directory("the output directory", &args.dir)?;
     let environment = Environment::of_process();
     let (target, stopped) = match args.stopped {
         true => {

@@ -12,6 +12,7 @@ use futures::future::{Either, select};
 use indicatif::BinaryBytes;
 use minikv_admin::http::standby_record::{NAME_RULE, is_valid_name};
 use minikv_base::env::Env;
+use minikv_model::config::drives::names_drives;
 use minikv_node::standby::{RoundReport, Standby, StandbyError, StandbyStatus};
 use tokio::sync::watch;
 
@@ -71,7 +72,10 @@ fn check_arguments(server: &ServerConnection, dir: &Path, name: &str) -> Result<
     if !is_valid_name(name) {
         return Err(Failure::new(Exit::Usage, NAME_RULE).fix("choose one with --name NAME"));
     }
-    if !dir.exists() && drive_list::expand(&dir.to_string_lossy()).is_ok_and(|all| all.len() > 1) {
+    if names_drives(dir)
+        || (!dir.exists()
+            && drive_list::expand(&dir.to_string_lossy()).is_ok_and(|all| all.len() > 1))
+    {
         return Err(
             Failure::new(Exit::Usage, "a standby is one directory, without drives")
                 .fix("add drives after the promotion"),

@@ -1,10 +1,16 @@
 //! Expands the list of a node's drives: `/mnt/d{1...6},/mnt/extra`.
 //!
-//! Always true: nothing here accesses a drive, because one of them may hang.
+//! A data directory may be such a list too. `names_drives` decides that for the server and for all commands.
+//!
+//! Always true:
+//! * a directory that holds data under the literal name of a list stays in use;
+//! * a drive may hang, so drives are accessed only if such a directory exists.
 //!
 //! Elsewhere: MinIO's arguments (`minio::drives`), what the paths hold (`minikv-drives`).
 
 use std::path::{Path, PathBuf};
+
+use minikv_base::env::disk::is_system_entry;
 
 use super::environment::Environment;
 use super::error::ConfigError;
@@ -56,12 +62,95 @@ pub struct DriveSettings {
 
 /// Expands a comma-separated list of paths and patterns to absolute paths.
 pub fn expand(list: &str) -> Result<Vec<PathBuf>, DriveListError> {
-    let items = list.split(',').map(str::trim);
-    let paths = expand_items(items.filter(|item| !item.is_empty()))?;
+    let paths = expand_items(items(list))?;
     if paths.is_empty() {
         return Err(DriveListError::Empty);
     }
     normalize(paths)
+}
+
+/// As `expand`, but an item may start with the home directory, as in the setting `drives`.
+pub fn expand_with_home(
+    list: &str,
+    environment: &Environment,
+) -> Result<Vec<PathBuf>, ConfigError> {
+    let paths = absolute_paths(items(list), environment)?;
+    if paths.is_empty() {
+        return Err(DriveListError::Empty.into());
+    }
+    Ok(paths)
+}
+
+/// Whether a path stands for drives instead of one directory.
+pub fn names_drives(path: &Path) -> bool {
+    path.to_str().is_some_and(is_list) && !is_in_use(path)
+}
+
+/// Whether a directory contains more than a new file system and empty subdirectories do. An
+/// unreadable directory counts, because it might.
+pub fn is_in_use(dir: &Path) -> bool {
+    let is_empty = |dir: PathBuf| std::fs::read_dir(dir).is_ok_and(|mut all| all.next().is_none());
+    let is_unused =
+        |entry: std::fs::DirEntry| is_system_entry(&entry.file_name()) || is_empty(entry.path());
+    match std::fs::read_dir(dir) {
+        Ok(mut entries) => !entries.all(|entry| entry.is_ok_and(is_unused)),
+        Err(_) => dir.exists(),
+    }
+}
+
+/// The drives that the server's `data-dir` lists, or `None` if it is one directory. `is_volume` is
+/// set if the value came from MinIO's argument or variables.
+pub(super) fn listed_by(data_dir: &Path, is_volume: bool) -> Option<Vec<String>> {
+    let list = data_dir.to_str().filter(|text| is_list(text))?;
+    let has_store = |pattern: &str| {
+        let paths = expand_pattern(pattern, MAX_DRIVES);
+        paths.is_ok_and(|paths| paths.iter().any(|path| is_in_use(Path::new(path))))
+    };
+    // Up to 0.5, a volume with a range was always expanded, and never split at commas.
+    if is_volume
+        && list.contains("...")
+        && (list.contains(',') || is_in_use(data_dir))
+        && has_store(list)
+    {
+        return Some(vec![list.to_owned()]);
+    }
+    names_drives(data_dir).then(|| items(list).map(str::to_owned).collect())
+}
+
+/// A warning if a directory with the literal name of a list holds data.
+pub(super) fn literal_name_warning(data_dir: &Path, uses_drives: bool) -> Option<String> {
+    let name = data_dir
+        .to_str()
+        .filter(|text| is_list(text) && is_in_use(data_dir))?;
+    Some(if uses_drives {
+        format!(
+            "data-dir: using the drives {name}, but a directory with that literal name holds data too, and commands use \
+             that one; rename the directory"
+        )
+    } else {
+        format!(
+            "data-dir: using the directory with the literal name {name} instead of the drives that it lists, because it \
+             already holds data; stop the server, rename the directory, and specify the new name"
+        )
+    })
+}
+
+/// `{1..6}` counts, so that the missing dot is reported. `/srv/a,b` does not: it is more likely a
+/// directory with a comma in its name than two drives.
+fn is_list(text: &str) -> bool {
+    let mut braces = text
+        .split('{')
+        .skip(1)
+        .filter_map(|rest| rest.split('}').next());
+    let is_absolute = |item: &str| item.starts_with('/') || home::is_in_home(Path::new(item));
+    braces.any(|range| range.contains(".."))
+        || (items(text).count() > 1 && items(text).all(is_absolute))
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
 }
 
 /// The paths of the setting `drives`.
@@ -69,8 +158,15 @@ pub(super) fn paths_of(
     config: &Config,
     environment: &Environment,
 ) -> Result<Vec<PathBuf>, ConfigError> {
+    absolute_paths(config.drives.iter().map(String::as_str), environment)
+}
+
+fn absolute_paths<'a>(
+    items: impl Iterator<Item = &'a str>,
+    environment: &Environment,
+) -> Result<Vec<PathBuf>, ConfigError> {
     // Expand the home directory first, because `${HOME}` is not a range.
-    let items = config.drives.iter().map(|item| {
+    let items = items.map(|item| {
         let item = home::expand("drives", Path::new(item), environment)?;
         Ok(item.to_string_lossy().into_owned())
     });
@@ -271,6 +367,81 @@ mod tests {
         }
         let error = with(&[("MINIKV_PARITY", "2")]).unwrap_err().to_string();
         assert!(error.contains("no drives"), "{error}");
+    }
+
+    /// The settings for `list` as a flag, a variable, a key in the file, an argument and MinIO's variable.
+    fn from_every_source(list: &str) -> [Result<ServerSettings, ConfigError>; 5] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), format!("data-dir = '{list}'")).unwrap();
+        let flag = ConfigArguments {
+            flags: vec![("data-dir", list.to_owned())],
+            ..ConfigArguments::default()
+        };
+        let argument = ConfigArguments {
+            directories: vec![list.to_owned()],
+            ..ConfigArguments::default()
+        };
+        let home = ("HOME", "/home/a");
+        [
+            load(&flag, &Environment::of(&[home])),
+            with(&[home, ("MINIKV_DATA_DIR", list)]),
+            with(&[home, ("MINIKV_CONFIG", file.path().to_str().unwrap())]),
+            load(&argument, &Environment::of(&[home])),
+            with(&[home, ("MINIO_VOLUMES", list)]),
+        ]
+    }
+
+    #[test]
+    fn data_dir_lists_the_same_drives_in_every_source() {
+        for (list, drives) in [
+            ("/d{1...2}", &["/d1", "/d2"][..]),
+            ("/d{1...2}/x/", &["/d1/x", "/d2/x"][..]),
+            ("/d1,/d2", &["/d1", "/d2"][..]),
+            ("/d{1...2},/x", &["/d1", "/d2", "/x"][..]),
+            ("~/d{1...2}", &["/home/a/d1", "/home/a/d2"][..]),
+            ("~/d1,~/d2", &["/home/a/d1", "/home/a/d2"][..]),
+            ("/srv/a,b", &[][..]),
+            ("/srv/{a}/../b", &[][..]),
+        ] {
+            let drives: Vec<PathBuf> = drives.iter().map(PathBuf::from).collect();
+            for loaded in from_every_source(list) {
+                let loaded = loaded.unwrap();
+                assert_eq!(loaded.drives.paths, drives, "{list}");
+                assert_eq!(loaded.drives.hold_data_dir, !drives.is_empty(), "{list}");
+            }
+        }
+        for list in ["/d{1..6}", "/d{6...1}", "/d{1...6"] {
+            for loaded in from_every_source(list) {
+                let error = loaded.unwrap_err().to_string();
+                assert!(error.contains("not a valid pattern"), "{error}");
+            }
+        }
+    }
+
+    #[test]
+    fn literal_name_stays_in_use_only_if_it_holds_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let literal = dir.path().join("d{1...2}");
+        // For each source: whether the drives are used, and whether there is a warning.
+        let outcomes = || {
+            from_every_source(literal.to_str().unwrap()).map(|loaded| {
+                let loaded = loaded.unwrap();
+                let warns = loaded.warnings.iter().any(|line| line.contains("literal"));
+                (loaded.drives.hold_data_dir, warns)
+            })
+        };
+        std::fs::create_dir_all(literal.join("bucket")).unwrap();
+        assert_eq!(outcomes(), [(true, false); 5]);
+        std::fs::write(literal.join("identity"), "").unwrap();
+        assert_eq!(outcomes(), [(false, true); 5]);
+
+        // With two stores, each form opens the one that it created.
+        std::fs::create_dir(dir.path().join("d2")).unwrap();
+        std::fs::write(dir.path().join("d2/label"), "").unwrap();
+        assert_eq!(
+            outcomes(),
+            [false, false, false, true, true].map(|uses| (uses, true))
+        );
     }
 
     /// In a file, the confirmation would also apply to every later start.

@@ -58,6 +58,11 @@ pub(super) fn expand_setting(
     Ok(expanded)
 }
 
+/// Whether the path starts with `~` or `$HOME`.
+pub(super) fn is_in_home(path: &Path) -> bool {
+    split(path).is_some_and(|(first, _)| HOME.contains(&first))
+}
+
 /// The first component and the rest, if the path refers to a home directory.
 fn split(path: &Path) -> Option<(&str, &Path)> {
     let mut components = path.components();

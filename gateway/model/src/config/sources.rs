@@ -121,6 +121,10 @@ pub fn load(
         given.accept_data_loss || is_on(environment, ACCEPT_DATA_LOSS, "accept-data-loss")?;
     if config.role == ServerRole::Node {
         drives.paths = drives::paths_of(&config, environment)?;
+        warnings.extend(drives::literal_name_warning(
+            &config.data_dir,
+            drives.hold_data_dir,
+        ));
     }
     if !drives.hold_data_dir {
         drives::check_apart(&config.data_dir, &drives.paths)?;

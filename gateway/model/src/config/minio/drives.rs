@@ -14,7 +14,7 @@ use super::files::with_variables;
 use super::options::Options;
 use super::table::{has_copies, unquoted};
 use crate::config::check::MAX_PARITY;
-use crate::config::drives::DriveSettings;
+use crate::config::drives::{DriveSettings, listed_by};
 use crate::config::environment::{Environment, SettingOrigin};
 use crate::config::error::ConfigError;
 use crate::config::{Config, ServerRole};
@@ -75,8 +75,8 @@ pub(in crate::config) fn as_data_dir(from: &str, drives: &[String]) -> Result<St
     Ok(drives.join(","))
 }
 
-/// Turns MinIO's arguments into drives and cluster settings, if they determined `data-dir` and are
-/// more than one directory. Then applies MinIO's parity.
+/// Turns `data-dir`, or the MinIO arguments that determined it, into drives and cluster settings if
+/// it is more than one directory. Then applies MinIO's parity.
 pub(in crate::config) fn apply(
     arguments: &[String],
     environment: &Environment,
@@ -93,8 +93,13 @@ pub(in crate::config) fn apply(
         Some(("the command line", arguments.to_vec()))
     };
     let mut settings = DriveSettings::default();
-    if let Some((from, drives)) = given
-        && only_one(from, &drives).is_err()
+    let (source, is_volume) = (origin.to_string(), given.is_some());
+    let from = given.as_ref().map_or(source.as_str(), |(from, _)| *from);
+    let listed = match given {
+        Some((_, drives)) if drives.len() > 1 || distributed::has_urls(&drives) => Some(drives),
+        _ => listed_by(&config.data_dir, is_volume),
+    };
+    if let Some(drives) = listed
         && config.role == ServerRole::Node
     {
         if !config.drives.is_empty() {
@@ -103,11 +108,11 @@ pub(in crate::config) fn apply(
                 from: from.to_owned(),
                 drives: drives.join(" "),
                 what: format!(
-                    "{other} also lists drives; list them in one place, or add --data-dir DIR for a separate data directory"
+                    "{other} also lists drives; list them in one place, or give --data-dir one directory, for a separate data directory"
                 ),
             });
         }
-        if distributed::has_urls(&drives) {
+        if is_volume && distributed::has_urls(&drives) {
             let nodes = distributed::NodeList::parse(from, &drives)?;
             nodes.configure(config, origins, &origin, distributed::local_addresses)?;
             settings.per_node = nodes.drive_counts();
