@@ -16,7 +16,7 @@ use hyper::client::conn::http2::SendRequest;
 use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
 use minikv_base::env::net::TrafficClass;
-use minikv_base::env::{clock, random};
+use minikv_base::env::{clock, host, random};
 use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
@@ -219,7 +219,11 @@ async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
         io::ErrorKind::NotFound,
         "the host name resolves to no address",
     );
-    for address in lookup_host(address).await? {
+    let found: Vec<_> = match lookup_host(address).await {
+        Ok(found) => found.collect(),
+        Err(cause) => host::resolve_own_name(address).ok_or(cause)?,
+    };
+    for address in found {
         match clock::timeout(ADDRESS_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => last = error,

@@ -6,7 +6,7 @@
 )]
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
@@ -101,6 +101,37 @@ pub fn is_other_host(address: IpAddr) -> bool {
             .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
+/// Resolves `HOST:PORT` if the host is this machine's name, `localhost` or a name below `localhost`.
+/// Call it after the system's resolver has failed: many systems leave these names to
+/// `nss-myhostname`, which a static binary cannot load.
+pub fn resolve_own_name(address: &str) -> Option<Vec<SocketAddr>> {
+    let (host, port) = address.rsplit_once(':')?;
+    let port: u16 = port.parse().ok()?;
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    if host == "localhost" || host.ends_with(".localhost") {
+        return Some(vec![loopback]);
+    }
+    let system = rustix::system::uname();
+    if sim::active()
+        || !system
+            .nodename()
+            .to_bytes()
+            .eq_ignore_ascii_case(host.as_bytes())
+    {
+        return None;
+    }
+    let outbound = outbound_address().map(|ip| SocketAddr::new(ip, port));
+    Some(outbound.into_iter().chain([loopback]).collect())
+}
+
+/// The source address of the default route, if there is one. Connecting a UDP socket sends nothing.
+fn outbound_address() -> Option<IpAddr> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
 /// A container sees its host and the host's other containers at private addresses.
 fn may_share_clock(address: IpAddr, is_container: bool) -> bool {
     let is_private = match address {
@@ -120,6 +151,22 @@ mod tests {
     fn ntp_time_needs_both_the_status_and_the_time() {
         let outputs = ["t 5000\nb true\n", "t 5000\nb false\n", "b true\n", ""];
         assert_eq!(outputs.map(parse_ntp_time_ms), [Some(5), None, None, None]);
+    }
+
+    #[test]
+    fn only_names_of_this_machine_resolve_without_the_system() {
+        let own = rustix::system::uname()
+            .nodename()
+            .to_string_lossy()
+            .to_ascii_uppercase();
+        let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, 9000));
+        for host in [own.as_str(), "localhost", "s3.localhost."] {
+            let found = resolve_own_name(&format!("{host}:9000"));
+            assert!(found.is_some_and(|all| all.contains(&loopback)), "{host}");
+        }
+        for host in [format!("{own}.example"), "notlocalhost".to_owned()] {
+            assert_eq!(resolve_own_name(&format!("{host}:9000")), None);
+        }
     }
 
     #[test]

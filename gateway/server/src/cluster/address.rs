@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use minikv_admin::http::node_name::NodeName;
+use minikv_base::env::host::resolve_own_name;
 use minikv_model::config::{ListenAddr, LoadedConfig, SettingOrigin};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -60,7 +61,10 @@ pub fn parse_peer(text: &str) -> Result<(u64, String), AddressError> {
 
 /// The local address that this machine uses to reach `toward`. Sends nothing.
 pub fn own_address(toward: &str, port: u16) -> Option<String> {
-    let toward = toward.to_socket_addrs().ok()?.next()?;
+    let toward = match toward.to_socket_addrs() {
+        Ok(mut found) => found.next()?,
+        Err(_) => *resolve_own_name(toward)?.first()?,
+    };
     let any: IpAddr = match toward {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),

@@ -34,6 +34,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use minikv_base::env::clock::timeout;
+use minikv_base::env::host::resolve_own_name;
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -411,7 +412,12 @@ async fn socket_addresses(url: &TargetUrl) -> Result<Vec<SocketAddr>, SendError>
     // Longer than the 5 s after which the system resolver retries.
     let found = timeout(2 * CONNECT_TIMEOUT, lookup_host((url.host(), url.port()))).await;
     let found = found.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    Ok(found.map_err(failed)?.collect())
+    match found {
+        Ok(found) => Ok(found.collect()),
+        Err(cause) => {
+            resolve_own_name(&format!("{}:{}", url.host(), url.port())).ok_or_else(|| failed(cause))
+        }
+    }
 }
 
 /// A body that is in memory.

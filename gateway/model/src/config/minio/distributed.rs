@@ -10,6 +10,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
+use minikv_base::env::host::resolve_own_name;
+
 use super::drives::Origins;
 use crate::config::drives::expand_pattern;
 use crate::config::{Config, ConfigError, ListenAddr, SettingOrigin};
@@ -59,8 +61,13 @@ pub(super) fn all_paths(from: &str, arguments: &[String]) -> Result<Vec<String>,
 pub(super) fn local_addresses(host: &str) -> Vec<IpAddr> {
     // The names of nodes that have not started yet often do not resolve.
     let resolved = (host.trim_matches(['[', ']']), 0).to_socket_addrs();
-    let addresses = resolved.into_iter().flatten();
-    let local = addresses.filter(|address| UdpSocket::bind(address).is_ok());
+    let addresses: Vec<SocketAddr> = match resolved {
+        Ok(found) => found.collect(),
+        Err(_) => resolve_own_name(&format!("{host}:0")).unwrap_or_default(),
+    };
+    let local = addresses
+        .into_iter()
+        .filter(|address| UdpSocket::bind(address).is_ok());
     local.map(|address| address.ip()).collect()
 }
 
