@@ -8,12 +8,13 @@
 //! Elsewhere: whether the directory is new (`minikv_node::new_directory`), creating the buckets (`declared`).
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use minikv_base::env::disk::{DirEntry, DiskPath};
 use minikv_model::object::name::{NameError, check_bucket_name};
 use minikv_node::{StartError, new_directory};
 
+use crate::mounts::mount_points;
 use crate::{ServeError, credentials};
 
 /// What is mounted, and what should be.
@@ -111,11 +112,4 @@ fn is_in_mount_table(path: &Path) -> io::Result<bool> {
     Ok(tables.any(|table| {
         mount_points(&String::from_utf8_lossy(&table)).any(|point| spellings.contains(&point))
     }))
-}
-
-fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
-    let lines = table
-        .lines()
-        .filter(|line| !line.trim_start().starts_with('#'));
-    lines.filter_map(|line| Some(line.split_whitespace().nth(1)?.replace("\\040", " ").into()))
 }

@@ -25,7 +25,7 @@ use minikv_storage::mirror::{MirrorOptions, MirroredDisk};
 use super::cluster::membership::{MemberError, given};
 use super::drives::{self, DriveSurvey, SURVEY_TIMEOUT};
 use super::error::ServeError;
-use super::grow;
+use super::{grow, mounts};
 
 /// How long a client command waits for a drive. Those with the data directory never sleep.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -109,6 +109,13 @@ fn require_unambiguous(dir: &Path) -> Result<(), MirrorError> {
     }
 }
 
+fn require_mounted(dir: &Path) -> Result<(), MirrorError> {
+    mounts::require_mounted(dir).map_err(|cause| MirrorError::Drive {
+        path: dir.to_owned(),
+        cause,
+    })
+}
+
 /// A directory from which a command can read the files of a running server, such as
 /// `credentials.toml`. It may be a copy in a mirror, so never write there.
 pub fn locate(path: &Path) -> Result<PathBuf, MirrorError> {
@@ -156,6 +163,7 @@ impl DataDir {
             grow::require_plain(&loaded.config)?;
             if loaded.config.role == ServerRole::Node {
                 require_unambiguous(&loaded.config.data_dir)?;
+                require_mounted(&loaded.config.data_dir)?;
             }
             return Ok(DataDir::plain(&loaded.config.data_dir));
         }
@@ -184,9 +192,15 @@ impl DataDir {
         match DataDirLocation::named_by(path, SURVEY_TIMEOUT)? {
             DataDirLocation::Plain(dir) | DataDirLocation::Unmirrored(dir) => {
                 grow::require_complete(&dir)?;
+                if access == Access::Create {
+                    require_mounted(&dir)?;
+                }
                 Ok(DataDir::plain(&dir))
             }
             DataDirLocation::Mirrored(drives) | DataDirLocation::Absent(drives) => {
+                if access == Access::Create {
+                    drives.iter().try_for_each(|drive| require_mounted(drive))?;
+                }
                 let options = MirrorOptions {
                     create: access == Access::Create,
                     read_only: access == Access::Read,
@@ -259,6 +273,10 @@ fn place_new(loaded: &LoadedConfig, found: &[DriveSurvey]) -> Result<Option<Path
     // `initial-nodes` is not enough: the first drive may merely be unmounted.
     if !(joins || (may_join && given(&config.replace).is_some())) {
         drives::require_unused(&dir, found).map_err(MemberError::from)?;
+    }
+    // A drive with an obstacle may hang.
+    for drive in found.iter().filter(|drive| drive.obstacle.is_none()) {
+        require_mounted(&drive.path)?;
     }
     if let Some(drive) = found.iter().find(|drive| drive.has_minio_files) {
         let dir = drive.path.clone();

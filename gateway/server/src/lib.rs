@@ -28,6 +28,7 @@ mod http_handler;
 pub mod keyring;
 pub mod kms;
 pub mod lock_holder;
+pub mod mounts;
 pub mod node_options;
 pub mod offline;
 mod open_store;

@@ -15,6 +15,7 @@ use minikv_base::env::disk::is_system_entry;
 use minikv_base::env::task;
 use minikv_model::config::{Environment, home};
 use minikv_server::atomic_file;
+use minikv_server::mounts::require_mounted;
 
 use super::bucket::{BackupBucket, BackupBucketArgs};
 use super::manifest::FINISHED;
@@ -112,7 +113,10 @@ impl BackupDestination {
     pub async fn create(&self) -> Result<(), Failure> {
         match self {
             BackupDestination::Bucket(_) => Ok(()),
-            BackupDestination::Dir(dir) => on_file("create", dir.join(FINISHED), make_dir).await,
+            BackupDestination::Dir(dir) => {
+                on_file("create", dir.clone(), require_mounted).await?;
+                on_file("create", dir.join(FINISHED), make_dir).await
+            }
         }
     }
 

@@ -14,6 +14,7 @@ use minikv_admin::http::standby_record::{NAME_RULE, is_valid_name};
 use minikv_base::env::Env;
 use minikv_model::config::drives::names_drives;
 use minikv_node::standby::{RoundReport, Standby, StandbyError, StandbyStatus};
+use minikv_server::mounts::require_mounted;
 use tokio::sync::watch;
 
 use super::primary::HttpPrimary;
@@ -42,6 +43,12 @@ pub async fn run(
     check_arguments(server, dir, &name)?;
     let primary = HttpPrimary::new(server, name, dir, output)?;
     if local::read(dir)?.is_none() {
+        require_mounted(dir).map_err(|cause| {
+            Failure::io(
+                format!("cannot create a standby in {}", dir.display()),
+                &cause,
+            )
+        })?;
         in_time(primary.check_access()).await?;
     }
     let mut standby = Standby::open(Env::real(), fitted_options(dir)?).await?;

@@ -1,0 +1,160 @@
+//! Recognizes the mount point of a disk that is not mounted yet, so that nothing new is created there.
+//!
+//! Always true:
+//! * only an entry in `/etc/fstab` is evidence that a disk is missing;
+//! * a directory that is in use is never rejected.
+//!
+//! Elsewhere: starting again until the disk is mounted (the systemd units).
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use minikv_model::config::drives::is_in_use;
+
+/// Fails if `dir` is unused, and belongs on a file system that is not mounted.
+pub fn require_mounted(dir: &Path) -> io::Result<()> {
+    // Containers, sandboxes and other platforms lack these files or hide them.
+    let (Ok(fstab), Ok(mountinfo)) = (
+        std::fs::read("/etc/fstab"),
+        std::fs::read("/proc/self/mountinfo"),
+    ) else {
+        return Ok(());
+    };
+    if is_in_use(dir) {
+        return Ok(());
+    }
+    let dir = std::path::absolute(dir)?;
+    // Other mount points are not examined, because they may hang.
+    let expected: Vec<PathBuf> = mount_points(&String::from_utf8_lossy(&fstab))
+        .map(|point| {
+            if dir.starts_with(&point) {
+                resolve_links(&point)
+            } else {
+                point
+            }
+        })
+        .collect();
+    let dir = resolve_links(&dir);
+    match missing_mount(&dir, &expected, &String::from_utf8_lossy(&mountinfo)) {
+        Some(point) => Err(io::Error::other(format!(
+            "/etc/fstab lists {}, but nothing is mounted there\n  fix: mount it, or remove its line from /etc/fstab",
+            point.display()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The mount points in a table with the format of `/etc/fstab`.
+pub(crate) fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
+    let lines = table
+        .lines()
+        .filter(|line| !line.trim_start().starts_with('#'));
+    lines.filter_map(|line| line.split_whitespace().nth(1).map(unescape))
+}
+
+fn unescape(field: &str) -> PathBuf {
+    field.replace("\\040", " ").into()
+}
+
+/// Resolves the symbolic links in the part of the path that exists.
+fn resolve_links(path: &Path) -> PathBuf {
+    let resolved = path.ancestors().find_map(|part| {
+        let (start, rest) = (part.canonicalize().ok()?, path.strip_prefix(part).ok()?);
+        Some(
+            start
+                .components()
+                .chain(rest.components())
+                .collect::<PathBuf>(),
+        )
+    });
+    resolved.unwrap_or_else(|| path.to_owned())
+}
+
+/// The expected mount point that would hold `dir` if it were mounted.
+fn missing_mount<'a>(dir: &'a Path, expected: &[PathBuf], mountinfo: &str) -> Option<&'a Path> {
+    let mounts: Vec<_> = mountinfo.lines().filter_map(MountinfoLine::parse).collect();
+    let is_mounted = |point: &Path| {
+        mounts
+            .iter()
+            .any(|mount| mount.point == point && !mount.is_bound_to_itself(&mounts))
+    };
+    dir.ancestors()
+        .take_while(|point| point.parent().is_some() && !is_mounted(point))
+        .find(|point| expected.iter().any(|listed| listed.as_path() == *point))
+}
+
+/// A line of `/proc/self/mountinfo`.
+struct MountinfoLine<'a> {
+    device: &'a str,
+    /// The directory of the file system that appears at `point`.
+    root: PathBuf,
+    point: PathBuf,
+    is_subvolume: bool,
+}
+
+impl<'a> MountinfoLine<'a> {
+    fn parse(line: &'a str) -> Option<MountinfoLine<'a>> {
+        let mut fields = line.split(' ').skip(2);
+        let (device, root, point) = (fields.next()?, fields.next()?, fields.next()?);
+        let mut options = fields.flat_map(|field| field.split(','));
+        Some(MountinfoLine {
+            device,
+            root: unescape(root),
+            point: unescape(point),
+            is_subvolume: options.any(|option| option.strip_prefix("subvol=") == Some(root)),
+        })
+    }
+
+    /// systemd's `ReadWritePaths` binds a directory onto itself, which makes an empty mount point look mounted.
+    fn is_bound_to_itself(&self, mounts: &[MountinfoLine<'_>]) -> bool {
+        let shows_the_same = |outer: &MountinfoLine<'_>| {
+            let below = self.point.strip_prefix(&outer.point);
+            outer.device == self.device
+                && outer.point != self.point
+                && below.is_ok_and(|below| outer.root.join(below) == self.root)
+        };
+        !self.is_subvolume && mounts.iter().any(shows_the_same)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FSTAB: &str = "\
+/dev/sda / btrfs defaults
+/dev/sda /home btrfs subvol=home
+/dev/sdb /mnt/mounted xfs nofail
+/dev/sdc /mnt/late/ xfs nofail
+/dev/sdd /mnt/sandboxed xfs nofail
+/dev/sde /mnt/my\\040disk xfs nofail
+#/dev/sdf /mnt/retired xfs nofail";
+
+    const MOUNTINFO: &str = "\
+1 0 0:30 / / ro - btrfs /dev/sda rw,subvol=/
+2 1 0:30 /home /home rw - btrfs /dev/sda rw,subvol=/home
+3 1 8:16 / /mnt/mounted ro - xfs /dev/sdb rw
+4 3 8:16 /data /mnt/mounted/data rw - xfs /dev/sdb rw
+5 1 0:30 /mnt/sandboxed /mnt/sandboxed rw - btrfs /dev/sda rw,subvol=/
+6 1 8:96 / /mnt/late/other rw - xfs /dev/sdg rw";
+
+    #[test]
+    fn only_a_listed_mount_point_without_its_file_system_is_missing() {
+        let expected: Vec<_> = mount_points(FSTAB).collect();
+        for (dir, missing) in [
+            ("/srv/minikv", None),
+            ("/home/ann", None),
+            ("/mnt/mounted/data", None),
+            ("/mnt/retired", None),
+            ("/mnt/later", None),
+            ("/mnt/late/other/data", None),
+            ("/mnt/late", Some("/mnt/late")),
+            ("/mnt/late/a/b", Some("/mnt/late")),
+            ("/mnt/sandboxed", Some("/mnt/sandboxed")),
+            ("/mnt/my disk", Some("/mnt/my disk")),
+        ] {
+            let found = missing_mount(Path::new(dir), &expected, MOUNTINFO);
+            assert_eq!(found, missing.map(Path::new), "{dir}");
+        }
+    }
+}
