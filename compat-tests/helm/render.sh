@@ -26,6 +26,13 @@ render relaxed --set 'replicas=1,config=fsync = "never",tls.auto=true'
 if grep -q MINIKV_ADVERTISE_ADDR "$rendered/relaxed.yaml"; then echo "a cluster does not start with a relaxed fsync" >&2; exit 1; fi
 render issued --set tls.certManager.issuerRef.name=internal,metrics.serviceMonitor=true
 render all --values "$here/all-features.yaml"
+# Flux appends a revision to the version. The second label is cut just after a dot.
+packaged() { # FILE RELEASE VERSION
+  helm package "$chart" --version "$3" --app-version "$3" --destination "$rendered" >/dev/null
+  helm template "$2" "$rendered/minikv-$3.tgz" --namespace objects --set backup.enabled=true,image.tag=v1 >"$rendered/$1.yaml"
+}
+packaged flux true 0.5.0+087b605ce3dd
+packaged long "minikv.$(printf 'a%.0s' {1..41})--end" "0.5.0-$(printf 'b%.0s' {1..49}).1+087b605ce3dd"
 "$python" "$here/rendered_resources.py" "$rendered"/*.yaml
 limit='ingress.annotations.nginx\.org/client-max-body-size=5g'
 render limited --values "$here/all-features.yaml" --set-string "$limit"
@@ -33,4 +40,4 @@ grep -q 'nginx.org/client-max-body-size: 5g' "$rendered/limited.yaml" || { echo 
 for wrong in replicas=2 "$standby" storage.size=big drives.count=-1 images.tag=x ingress.enabled=true 'buckets={A}' 'buckets={abc:all}' tls.auto=true,tls.existingSecret=x; do
   if helm template store "$chart" --set "$wrong" >/dev/null 2>&1; then echo "$wrong was not rejected" >&2; exit 1; fi
 done
-echo "23 passed, 0 failed: the chart"
+echo "25 passed, 0 failed: the chart"

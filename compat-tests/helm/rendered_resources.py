@@ -29,6 +29,23 @@ def check_schema(resource: Resource) -> None:
             json.loads(text)
 
 
+def check_labels(part: object) -> None:
+    """The schemas allow any string as a label's value."""
+    if isinstance(part, dict):
+        for name, value in (part.get("labels", {}) | part.get("matchLabels", {})).items():
+            is_valid = isinstance(value, str) and re.fullmatch(r"([A-Za-z0-9]([\w.-]{0,61}[A-Za-z0-9])?)?", value)
+            assert is_valid, f"Kubernetes rejects the label {name}: {value!r}"
+        part = list(part.values())
+    if isinstance(part, list):
+        for inner in part:
+            check_labels(inner)
+
+
+def check_name(resource: Resource) -> None:
+    name, limit = resource["metadata"]["name"], 52 if resource["kind"] in ("CronJob", "StatefulSet") else 63
+    assert len(name) <= limit and re.fullmatch(r"[a-z]([a-z0-9-]*[a-z0-9])?", name), f"invalid name of a {resource['kind']}: {name}"
+
+
 def container(resources: list[Resource]) -> Resource:
     (nodes,) = (resource for resource in resources if resource["kind"] == "StatefulSet")
     found: Resource = nodes["spec"]["template"]["spec"]["containers"][0]
@@ -134,6 +151,8 @@ def main() -> None:
         unchecked -= kinds
         for resource in resources:
             check_schema(resource)
+            check_labels(resource)
+            check_name(resource)
             for check in CHECKS.get(resource["kind"], []):
                 check(resource, resources)
     if unchecked:

@@ -1,19 +1,25 @@
-{{/* The release name, plus the chart name unless the release name already contains it. */}}
+{{/* The release name, plus the chart name unless the release name already contains it. A Service's name has no dots. */}}
 {{- define "minikv.name" -}}
-{{- if contains "minikv" .Release.Name }}{{ .Release.Name | trunc 50 | trimSuffix "-" }}
-{{- else }}{{ printf "%s-minikv" (.Release.Name | trunc 43 | trimSuffix "-") }}{{ end }}
+{{- $release := .Release.Name | replace "." "-" }}
+{{- if contains "minikv" $release }}{{ $release | trunc 50 | trimAll "-" }}
+{{- else }}{{ printf "%s-minikv" ($release | trunc 43 | trimSuffix "-") }}{{ end }}
+{{- end }}
+
+{{/* Makes text a valid label value. Flux appends `+REVISION` to a chart's version. */}}
+{{- define "minikv.labelValue" -}}
+{{ regexReplaceAll "[^A-Za-z0-9._-]" . "_" | trunc 63 | trimAll "._-" | quote }}
 {{- end }}
 
 {{- define "minikv.chosen" -}}
 app.kubernetes.io/name: minikv
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "minikv.labels" -}}
 {{ include "minikv.chosen" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ include "minikv.labelValue" .Chart.AppVersion }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+helm.sh/chart: {{ include "minikv.labelValue" (printf "%s-%s" .Chart.Name .Chart.Version) }}
 {{- with omit (.Values.commonLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" "app.kubernetes.io/version" "app.kubernetes.io/managed-by" "helm.sh/chart" }}
 {{ toYaml . }}
 {{- end }}
