@@ -251,6 +251,8 @@ step_packages() {
   local packages
   packages=$(mktemp -d)
   packaging/build.sh "$minikv" "$packages" >/dev/null
+  dpkg-deb -x "$packages"/minikv_*.deb "$packages/unpacked"
+  step_host_system "$packages/unpacked/usr/bin/minikv"
   compat-tests/release_files/debian-package.sh "$packages"/minikv_*.deb
   rm -r "$packages"
 }

@@ -48,7 +48,7 @@ step_lint() {
   PYTHONPATH='' with_clients mypy --cache-dir /dev/null --strict bench/{,shared/}*.py compat-tests/helm compat-tests/distance/[!_]*.py \
     compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} compat-tests/storage/snapshots_in_backups.py \
     compat-tests/clients/{,tensorstore/}*.py compat-tests/replication/*.py compat-tests/migration/{object_history,source_changes}.py
-  with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py
+  with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py compat-tests/release_files/host_system.py
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
   cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
 }
@@ -96,6 +96,12 @@ step_release() {
 
 step helm foreground 1
 step_helm() { compat-tests/helm/render.sh "$clients/venv/bin/python"; }
+
+step host-system foreground 1 release
+step_host_system() {
+  apt_install libnss-myhostname
+  python3 compat-tests/release_files/host_system.py "${1:-$minikv}"
+}
 
 step book foreground 1
 step_book() { docs/book.sh; }

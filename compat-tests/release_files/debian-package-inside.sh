@@ -36,6 +36,15 @@ say "settings in /etc/minikv/minikv.toml take effect"
 bash -c 'source /usr/share/bash-completion/completions/minikv'
 say "man pages and shell completions are installed"
 
+cp /etc/minikv/minikv.toml settings
+echo 'unknown-key = 1' >>/etc/minikv/minikv.toml
+systemctl restart minikv 2>/dev/null || true
+for _ in $(seq 50); do ! systemctl is-failed -q minikv || break; sleep 0.2; done
+systemctl is-failed -q minikv
+cp settings /etc/minikv/minikv.toml
+systemctl start minikv
+say "invalid settings leave the service failed"
+
 systemctl stop minikv
 tar -C /var/lib/private -czpf backup.tar.gz minikv
 rm -r /var/lib/private/minikv
@@ -58,6 +67,7 @@ for _ in $(seq 300); do [ "$(systemctl show minikv-backup -p ExecMainExitTimesta
 grep -q 'to /srv/scheduled, verified' <(user doctor)
 rm -r /srv/scheduled
 if systemctl start minikv-backup || [ -e /srv/scheduled ]; then exit 1; fi
+systemctl stop minikv-backup # which would try again
 say "the timer catches up on a missed backup, and its service fails if the destination has vanished"
 
 minikv backup vault --data-dir /var/lib/minikv
