@@ -14,6 +14,7 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use minikv_model::auth::policy::MinioAction;
 use minikv_model::auth::{canonical, claim};
 use minikv_model::object::cors::{self, CorsError, CorsRule};
 use minikv_model::object::origin::Address;
@@ -113,7 +114,8 @@ pub async fn delete_bucket_cors(
     input: DeleteBucketCorsInput,
 ) -> Reply<DeleteBucketCorsOutput> {
     let bucket = headers::bucket(call, input.bucket);
-    ops::put_bucket_cors(ctx, &call.caller, &bucket, &[]).await?;
+    let caller = call.caller.with_minio_action(MinioAction::DeleteBucketCors);
+    ops::put_bucket_cors(ctx, &caller, &bucket, &[]).await?;
     Ok(S3Response::new(DeleteBucketCorsOutput::default()))
 }
 

@@ -23,6 +23,7 @@ use http::{HeaderValue, Method, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use minikv_model::auth::canonical;
+use minikv_model::auth::policy::MinioAction;
 use minikv_model::object::event_object::EventObject;
 use minikv_model::object::s3_event::{EventName, KeyForm, S3Event, is_event};
 use minikv_service::ops::{
@@ -109,7 +110,10 @@ async fn begin(
         let message = format!("A specified event is not supported for notifications: {unknown}");
         return Err(WireError::bad("InvalidArgument", message).detail("ArgumentName", "events"));
     }
-    let watch = ops::watch_objects(ctx, &call.caller, request).await?;
+    let caller = call
+        .caller
+        .with_minio_action(MinioAction::ListenBucketNotification);
+    let watch = ops::watch_objects(ctx, &caller, request).await?;
     let (ctx, region) = (ctx.clone(), ctx.region_name());
     let told = stream::unfold(watch, move |mut watch| {
         let ctx = ctx.clone();

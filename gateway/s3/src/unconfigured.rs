@@ -151,7 +151,7 @@ pub async fn restore_object(
     input: RestoreObjectInput,
 ) -> Reply<RestoreObjectOutput> {
     let object = headers::version(call, input.bucket, input.key, input.version_id);
-    drop(ops::get_object_acl(ctx, &call.caller, object).await?);
+    ops::check_restore(ctx, &call.caller, object).await?;
     let message = "Restore is not allowed for the object's current storage class";
     Err(WireError::new(
         "InvalidObjectState",

@@ -166,3 +166,38 @@ fn reader_in_minios_dialect_learns_that_a_key_is_missing() {
         );
     }
 }
+
+#[test]
+fn acls_follow_the_bucket_policy_actions() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start_node(dir, &[]);
+    let user = |name: &str, statements: Value| {
+        let policy = json!({ "Version": "2012-10-17", "Statement": statements });
+        assert_eq!(put_as_mc(dir, &server, name, &policy.to_string()).0, 200);
+        Key::of_new_user(dir, name, name)
+    };
+    let status = |who: &Key, method: &str, path: &str, body: &str| {
+        who.send(&server.s3, "s3", method, path, body.as_bytes()).0
+    };
+    let rule = |effect: &str, action: &str| json!({ "Effect": effect, "Action": action, "Resource": "arn:aws:s3:::app/*" });
+    let writer = user(
+        "writer",
+        json!([rule("Allow", "s3:*"), rule("Deny", "s3:PutBucketPolicy")]),
+    );
+    let reader = user("reader", json!([rule("Allow", "s3:GetBucketPolicy")]));
+    let root = Key::of_root(dir);
+    assert_eq!(status(&root, "PUT", "/app", ""), 200);
+    assert_eq!(status(&writer, "PUT", "/app/k", "x"), 200);
+
+    let controls = "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>";
+    let public = r#"<AccessControlPolicy><AccessControlList><Grant><Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="Group"><URI>http://acs.amazonaws.com/groups/global/AllUsers</URI></Grantee><Permission>READ</Permission></Grant></AccessControlList></AccessControlPolicy>"#;
+    for (path, body) in [
+        ("/app?ownershipControls=", controls),
+        ("/app/k?acl=", public),
+    ] {
+        assert_eq!(status(&writer, "PUT", path, body), 403, "{path}");
+        assert_eq!(status(&root, "PUT", path, body), 200, "{path}");
+    }
+    assert_eq!(status(&reader, "GET", "/app/k?acl=", ""), 200);
+}

@@ -9,6 +9,7 @@ use http::HeaderMap;
 
 use super::canonical;
 use super::claim::Version;
+use super::policy::MinioAction;
 use super::principal::{Principal, PrincipalRole};
 use super::request_buckets::RequestBuckets;
 use crate::object::requester::{Requester, WriteMethod};
@@ -22,6 +23,7 @@ pub struct Caller {
     overrides: Option<Arc<[Override]>>,
     method: WriteMethod,
     has_ended_upload: bool,
+    pub(super) minio_action: Option<MinioAction>,
 }
 
 /// A header or parameter value that policies see instead of the one in the request. `None` means
@@ -132,6 +134,7 @@ impl Caller {
             overrides: None,
             method: WriteMethod::Put,
             has_ended_upload: false,
+            minio_action: None,
         }
     }
 
@@ -141,6 +144,7 @@ impl Caller {
             said: self.said.clone(),
             overrides: self.overrides.clone(),
             method: self.method,
+            minio_action: self.minio_action,
             ..Caller::new(self.principal.clone(), self.request().clone())
         }
     }
@@ -179,6 +183,15 @@ impl Caller {
     pub fn with_ended_upload(&self) -> Caller {
         Caller {
             has_ended_upload: true,
+            ..self.clone()
+        }
+    }
+
+    /// The same caller and request, for an operation that MinIO authorizes with this action.
+    #[doc(hidden)]
+    pub fn with_minio_action(&self, action: MinioAction) -> Caller {
+        Caller {
+            minio_action: Some(action),
             ..self.clone()
         }
     }
@@ -226,6 +239,7 @@ impl Caller {
             overrides: None,
             method: WriteMethod::Put,
             has_ended_upload: false,
+            minio_action: None,
         }
     }
 

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use super::caller::{Caller, SignatureInfo};
 use super::canonical;
 use super::claim::Version;
-use super::policy::{ConditionValues, keys};
+use super::policy::{ConditionValues, MinioAction, keys};
 use super::principal::{DEFAULT_TENANT, owner_id};
 use super::signature_v4::UNSIGNED_PAYLOAD;
 use crate::object::acl::ObjectAcl;
@@ -181,6 +181,10 @@ impl CallFacts<'_> {
 impl ConditionValues for CallFacts<'_> {
     fn is_unknown(&self, key: &str) -> bool {
         self.caller.has_ended_upload() && is_of_upload(key)
+    }
+
+    fn minio_action(&self) -> Option<MinioAction> {
+        self.caller.minio_action
     }
 
     fn get(&self, key: &str) -> Values<'_> {

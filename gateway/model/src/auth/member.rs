@@ -80,7 +80,39 @@ impl DirectoryUser {
             };
             return self.combine(Evaluation::new(&listing));
         }
+        if let Some(action) = self.prerequisite(question.action)
+            && allows(&decision)
+        {
+            let read = PolicyQuery {
+                action,
+                ..*question
+            };
+            let of_read = self.combine(Evaluation::new(&read));
+            if !allows(&of_read) {
+                return of_read;
+            }
+        }
         decision
+    }
+
+    /// Whether the key or any of the user's policies has MinIO's dialect.
+    #[doc(hidden)]
+    pub fn has_minio_policy(&self) -> bool {
+        let attached = self.policies.iter().map(|attached| &attached.policy);
+        attached
+            .chain(&self.narrowed_by)
+            .any(|policy| !policy.dialect().is_aws())
+    }
+
+    /// The action that this user also needs. MinIO shows attributes only to readers of the object.
+    #[doc(hidden)]
+    pub fn prerequisite(&self, action: Action) -> Option<Action> {
+        let read = match action {
+            Action::GetObjectAttributes => Action::GetObject,
+            Action::GetObjectVersionAttributes => Action::GetObjectVersion,
+            _ => return None,
+        };
+        self.has_minio_policy().then_some(read)
     }
 
     fn combine(&self, mut evaluation: Evaluation<'_>) -> Option<Decision> {

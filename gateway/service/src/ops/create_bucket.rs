@@ -41,11 +41,16 @@ pub async fn create_bucket(
     let enables_acls = request.ownership.is_some_and(Ownership::has_acls);
     let ownership = request.ownership.unwrap_or(ctx.default_ownership());
     let ownership = ownership.has_acls().then_some(ownership);
+    let follows_minio = caller
+        .member
+        .as_ref()
+        .is_some_and(|user| user.has_minio_policy());
     let actions = Actions::from(Action::CreateBucket)
         .and_if(enables_acls, Action::PutBucketOwnershipControls)
         .and_if(request.acl.opens(), Action::PutBucketAcl)
         .and_if(!request.tags.is_empty(), Action::PutBucketTagging)
-        .and_if(request.lock, Action::PutBucketObjectLockConfiguration);
+        .and_if(request.lock, Action::PutBucketObjectLockConfiguration)
+        .and_if(request.lock && follows_minio, Action::PutBucketVersioning);
     let service = authorize::open_service(ctx, caller, actions, Some(&request.name)).await?;
     check_bucket_name(&request.name)?;
     let owner = caller.owner_id();

@@ -67,7 +67,8 @@ mod reading;
 mod remaining_ttl;
 mod renew_object;
 pub mod replication;
-pub mod stored_secrets;
+pub mod restore_object;
+mod stored_secrets;
 mod transact;
 mod upload_part;
 mod upload_part_copy;
@@ -164,6 +165,7 @@ pub use renew_object::{RenewObject, renew_object};
 pub use replication::{
     LEADS_TO, STORE, delete_bucket_replication, get_bucket_replication, put_bucket_replication,
 };
+pub use restore_object::check_restore;
 pub use transact::{
     KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, Transact, TransactError, TransactItem, transact,
 };

@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 
 use super::error::{PolicySyntaxError, quoted, refusal};
 use super::json::Value;
+use super::minio_actions::MinioAction;
 use super::pattern::Pattern;
 use super::statement::Effect;
 use super::{PolicyKind, Syntax, minio_actions};
@@ -32,15 +33,17 @@ pub(super) struct ActionList {
     pub actions: Actions,
     /// The actions that its `admin:` entries map to.
     pub admin_actions: Actions,
+    /// The counterparts of the `MinioAction`s that it matches.
+    pub counterparts: Actions,
     /// Its `s3:` and `minikv:` entries.
     pub named: Vec<ActionEntry>,
     /// Whether some entry matches only actions in `SINCE_VERSION_7`.
     pub has_minio_action: bool,
 }
 
-/// MinIO actions that are rejected by builds older than cluster version 7. They grant no access.
+/// MinIO actions that are rejected by builds older than cluster version 7.
 const SINCE_VERSION_7: [&str; 2] = ["s3:headbucket", DELETE_CORS];
-const DELETE_CORS: &str = "s3:deletebucketcors";
+const DELETE_CORS: &str = MinioAction::DeleteBucketCors.lowercase_name();
 
 const INVALID: &str = "Policy has invalid action";
 const WRITE: &str = "write an action like \"s3:GetObject\", or a list of them";
@@ -54,6 +57,15 @@ impl Actions {
 
     pub fn union(self, other: Actions) -> Actions {
         Actions(self.0 | other.0)
+    }
+
+    pub fn without(self, other: Actions) -> Actions {
+        Actions(self.0 & !other.0)
+    }
+
+    pub fn matching(is_included: impl Fn(Action) -> bool) -> Actions {
+        let included = Action::ALL.iter().copied().filter(|one| is_included(*one));
+        included.fold(Actions::NONE, Actions::with)
     }
 
     pub fn has(self, action: Action) -> bool {
@@ -80,6 +92,7 @@ impl ActionList {
         let mut list = ActionList {
             actions: Actions::NONE,
             admin_actions: Actions::NONE,
+            counterparts: Actions::NONE,
             named: Vec::new(),
             has_minio_action: false,
         };
@@ -102,9 +115,17 @@ impl ActionList {
                 }
                 list.has_minio_action = true;
                 scopes.push(Bucket);
-                // Deleting CORS rules is authorized by the action that puts them.
-                if effect == Effect::Deny && pattern.matches_text(DELETE_CORS) {
+                // In AWS's dialect, deleting CORS rules is authorized by the action that puts them.
+                if syntax != Syntax::Minio
+                    && effect == Effect::Deny
+                    && pattern.matches_text(DELETE_CORS)
+                {
                     actions = actions.with(Action::PutBucketCors);
+                }
+            }
+            for of_minio in MinioAction::ALL {
+                if pattern.matches_text(of_minio.lowercase_name()) {
+                    list.counterparts = list.counterparts.with(of_minio.counterpart());
                 }
             }
             list.actions = list.actions.union(actions);

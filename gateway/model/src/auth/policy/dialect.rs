@@ -41,7 +41,7 @@ impl fmt::Display for Dialect {
 
 impl Policy {
     /// Describes how MinIO's interpretation of this policy differs from AWS's. `None` if it does
-    /// not, apart from the version actions that an Allow implies.
+    /// not, apart from the actions that follow from those of an Allow.
     pub fn dialect_difference(&self) -> Option<String> {
         // A policy that only MinIO's dialect accepts has only one interpretation.
         let as_aws = Policy::parse_user(self.text.as_bytes(), Dialect::Aws).ok()?;
@@ -68,6 +68,7 @@ pub(super) fn difference(statement: &Statement) -> Option<String> {
         return None;
     }
     let implied = minio_actions::with_implied(statement.actions, Effect::Deny);
+    let implied = implied.union(minio_actions::followers(statement.actions));
     let mut others = Action::ALL.iter().filter(|action| !has(action));
     let also = others.find(|action| implied.has(**action))?;
     Some(format!("only MinIO's dialect also denies {}", also.name()))

@@ -26,12 +26,23 @@ impl Policy {
                 && one.principals.is_none()
                 && one.conditions.is_empty()
                 && (one.admin_actions.has(action)
-                    || (!one.is_elsewhere && one.resources.are_all(action, self.dialect)))
+                    || (one.actions.union(one.followers).has(action)
+                        && !one.is_elsewhere
+                        && one.resources.are_all(action, self.dialect)))
         })
     }
 
     fn about(&self, action: Action) -> impl Iterator<Item = &Statement> {
         let statements = self.statements.iter();
-        statements.filter(move |one| one.actions.has(action) || one.admin_actions.has(action))
+        statements.filter(move |one| {
+            [
+                one.actions,
+                one.followers,
+                one.counterparts,
+                one.admin_actions,
+            ]
+            .iter()
+            .any(|actions| actions.has(action))
+        })
     }
 }

@@ -57,8 +57,8 @@ const NAME_DIFFERENCES: [(&str, &str); 4] = [
         "sts: actions and conditions have no effect, even in a Deny",
     ),
     (
-        "s3:Listen",
-        "s3:ListenNotification and s3:ListenBucketNotification have no effect, even in a Deny",
+        "s3:ListenNotification",
+        "s3:ListenNotification has no effect, even in a Deny",
     ),
 ];
 
@@ -83,6 +83,10 @@ pub fn differences_from_minio(policy: &Policy, has_ldap: bool) -> Vec<String> {
     lines.extend(applicable(NAME_DIFFERENCES.map(|(prefix, text)| {
         (policy.text.contains(&format!("\"{prefix}")), text)
     })));
+    lines.extend(applicable([(
+        policy.dialect.is_aws() && policy.text.contains("\"s3:ListenBucket"),
+        "s3:ListenBucketNotification has no effect in a bucket policy, even in a Deny",
+    )]));
     lines
 }
 

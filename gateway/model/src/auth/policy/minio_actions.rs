@@ -4,8 +4,12 @@
 //! * an Allow grants a minikv action only through a MinIO action of similar power, so
 //!   `admin:ListUsers` does not allow creating users;
 //! * a Deny of any related MinIO action denies the minikv action.
+//!
+//! minikv also has S3 actions that MinIO lacks, such as those for ACLs. Each *follows* a bucket
+//! action of MinIO (`followed`), so a user who may not put a bucket's policy cannot publish by
+//! other means.
 
-use super::actions::Actions;
+use super::actions::{ActionEntry, Actions};
 use super::pattern::Pattern;
 use super::statement::Effect;
 use crate::auth::action::Action;
@@ -69,6 +73,103 @@ pub(super) const IMPLIED: [(Action, Action); 6] = [
         Action::DeleteObjectVersionTagging,
     ),
 ];
+
+/// An action that only MinIO has. In AWS's dialect, its operation needs `counterpart`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MinioAction {
+    DeleteBucketCors,
+    ListenBucketNotification,
+}
+
+impl MinioAction {
+    pub(super) const ALL: [MinioAction; 2] = [
+        MinioAction::DeleteBucketCors,
+        MinioAction::ListenBucketNotification,
+    ];
+
+    pub(super) const fn lowercase_name(self) -> &'static str {
+        match self {
+            MinioAction::DeleteBucketCors => "s3:deletebucketcors",
+            MinioAction::ListenBucketNotification => "s3:listenbucketnotification",
+        }
+    }
+
+    pub(super) fn counterpart(self) -> Action {
+        match self {
+            MinioAction::DeleteBucketCors => Action::PutBucketCors,
+            MinioAction::ListenBucketNotification => Action::ListBucket,
+        }
+    }
+}
+
+/// For an action that MinIO lacks, the one that MinIO checks on the bucket instead, or else the
+/// nearest one. MinIO's placeholders for ACLs, websites and logging check the policy actions.
+pub(super) fn followed(action: Action) -> Option<Action> {
+    match action {
+        Action::GetBucketAcl
+        | Action::GetObjectAcl
+        | Action::GetObjectVersionAcl
+        | Action::GetBucketOwnershipControls
+        | Action::GetBucketPublicAccessBlock
+        | Action::GetBucketWebsite
+        | Action::GetBucketLogging
+        | Action::GetAccelerateConfiguration
+        | Action::GetBucketRequestPayment
+        | Action::GetAnalyticsConfiguration
+        | Action::GetInventoryConfiguration
+        | Action::GetMetricsConfiguration
+        | Action::GetIntelligentTieringConfiguration => Some(Action::GetBucketPolicy),
+        Action::PutBucketAcl
+        | Action::PutObjectAcl
+        | Action::PutObjectVersionAcl
+        | Action::PutBucketOwnershipControls
+        | Action::PutBucketPublicAccessBlock
+        | Action::PutBucketWebsite
+        | Action::DeleteBucketWebsite
+        | Action::PutBucketLogging
+        | Action::PutAccelerateConfiguration
+        | Action::PutBucketRequestPayment
+        | Action::PutAnalyticsConfiguration
+        | Action::PutInventoryConfiguration
+        | Action::PutMetricsConfiguration
+        | Action::PutIntelligentTieringConfiguration => Some(Action::PutBucketPolicy),
+        Action::GetBucketCompression => Some(Action::GetEncryptionConfiguration),
+        Action::PutBucketCompression => Some(Action::PutEncryptionConfiguration),
+        _ => None,
+    }
+}
+
+/// The actions that follow one of these.
+pub(super) fn followers(actions: Actions) -> Actions {
+    Actions::matching(|action| followed(action).is_some_and(|leader| actions.has(leader)))
+}
+
+/// Splits the actions that a statement covers into those that apply to a request's own resource,
+/// and the followers, which apply to its bucket. `is_negated`: whether `entries` are in `NotAction`.
+///
+/// A wildcard such as `s3:PutObject*` must not allow more than it does in MinIO. An entry that
+/// matches none of MinIO's actions was written for minikv, so it keeps its meaning.
+pub(super) fn split(
+    covered: Actions,
+    entries: &[ActionEntry],
+    effect: Effect,
+    is_negated: bool,
+) -> (Actions, Actions) {
+    let lacking = Actions::matching(|action| followed(action).is_some());
+    let explicit = entries
+        .iter()
+        .filter(|entry| entry.actions.without(lacking) == Actions::NONE)
+        .fold(Actions::NONE, |all, entry| all.union(entry.actions));
+    let excluded = if is_negated { explicit } else { Actions::NONE };
+    let following = followers(covered).without(excluded);
+    let kept = match (effect, is_negated) {
+        (Effect::Allow, false) => explicit,
+        (Effect::Allow, true) => Actions::NONE,
+        (Effect::Deny, false) => lacking,
+        (Effect::Deny, true) => following,
+    };
+    (covered.without(lacking.without(kept)), following)
+}
 
 /// Whether an entry of `Action` belongs to a service that only MinIO's dialect has.
 pub(super) fn is_of_minio(text: &str) -> bool {

@@ -43,6 +43,7 @@ pub use error::PolicyError;
 use error::{PolicySyntaxError, refusal};
 use json::JsonContent;
 pub use migration::differences_from_minio;
+pub use minio_actions::MinioAction;
 use principals::Reach;
 pub(super) use request::Evaluation;
 use request::Request;

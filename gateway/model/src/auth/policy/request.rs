@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{Dialect, Policy, PolicyVerdict, minio_values};
+use super::{Dialect, MinioAction, Policy, PolicyVerdict, minio_values};
 use crate::auth::action::Action;
 use crate::auth::external_name;
 
@@ -51,6 +51,12 @@ pub trait ConditionValues {
     /// object.
     fn is_unknown(&self, _key: &str) -> bool {
         false
+    }
+
+    /// The action that MinIO has for this operation, if AWS has none of its own.
+    #[doc(hidden)]
+    fn minio_action(&self) -> Option<MinioAction> {
+        None
     }
 }
 
@@ -102,6 +108,8 @@ pub(super) struct Request<'a> {
     pub dialect: Dialect,
     /// Whether statements apply only to the actions that they name.
     pub is_literal: bool,
+    /// Whether the action stands for a `MinioAction`.
+    pub is_minio_action: bool,
     /// The part of the ARN after `arn:aws:s3:::`. `None` for a resource outside S3.
     pub path: Option<Cow<'a, str>>,
     /// `BUCKET/`, which MinIO's dialect matches for requests that do not target an object.
@@ -127,6 +135,9 @@ impl<'a> Request<'a> {
             facts: question.facts,
             dialect,
             is_literal: false,
+            is_minio_action: dialect == Dialect::Minio
+                && question.facts.minio_action().map(MinioAction::counterpart)
+                    == Some(question.action),
             path,
         }
     }

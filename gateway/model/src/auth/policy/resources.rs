@@ -60,10 +60,31 @@ impl Resources {
     }
 
     pub fn matches(&self, request: &Request<'_>) -> Match {
-        Match::any(self.0.iter().map(|named| match (named, &request.path) {
+        self.matches_path(
+            request.path.as_deref(),
+            request.minio_path.as_deref(),
+            request,
+        )
+    }
+
+    /// Matches the request's bucket by MinIO's rules, even if the request targets an object.
+    pub fn matches_bucket(&self, request: &Request<'_>) -> Match {
+        let path = request.path.as_deref();
+        let bucket = path.and_then(|path| path.split('/').next());
+        let with_slash = bucket.map(|bucket| format!("{bucket}/"));
+        self.matches_path(bucket, with_slash.as_deref(), request)
+    }
+
+    fn matches_path(
+        &self,
+        path: Option<&str>,
+        minio_path: Option<&str>,
+        request: &Request<'_>,
+    ) -> Match {
+        Match::any(self.0.iter().map(|named| match (named, path) {
             (ResourceEntry::Everything, _) => Match::Yes,
             (ResourceEntry::Path(_), None) => Match::No,
-            (ResourceEntry::Path(pattern), Some(path)) => match &request.minio_path {
+            (ResourceEntry::Path(pattern), Some(path)) => match minio_path {
                 None => pattern.matches(path, request),
                 // MinIO matches the pattern against `BUCKET/`. A pattern without wildcards can also
                 // match the bare bucket name.

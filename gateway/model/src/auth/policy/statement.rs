@@ -4,6 +4,7 @@ use super::actions::{ActionList, Actions};
 use super::conditions::{self, Condition};
 use super::error::{PolicySyntaxError, place, quoted, refusal};
 use super::json::{JsonContent, Value};
+use super::minio_actions::{self, MinioAction};
 use super::pattern::{Match, Pattern};
 use super::principals::{Principals, Reach};
 use super::request::Request;
@@ -38,6 +39,11 @@ pub(super) struct Statement {
     pub actions: Actions,
     /// `actions` without what MinIO's dialect implies.
     literal_actions: Actions,
+    /// In MinIO's dialect, the actions that follow one of `actions`. Resources are matched against
+    /// the bucket, even for an action on an object.
+    pub followers: Actions,
+    /// In MinIO's dialect, this replaces `actions` for the operation of a `MinioAction`.
+    pub counterparts: Actions,
     /// The actions that MinIO's `admin:` actions map to. Resources do not restrict them.
     pub admin_actions: Actions,
     /// Whether the statement names an action that is rejected by builds older than cluster
@@ -81,7 +87,8 @@ impl Statement {
         let ActionList {
             mut actions,
             mut admin_actions,
-            mut named,
+            counterparts: listed_counterparts,
+            named,
             has_minio_action,
         } = ActionList::read(value_of_action, kind, syntax, on_listed)?;
         let needs_resources = is_negated || !named.is_empty();
@@ -99,8 +106,20 @@ impl Statement {
             {
                 actions = actions.with(Action::DeleteObjectVersion);
             }
-            (admin_actions, named) = (Actions::NONE, Vec::new());
+            admin_actions = Actions::NONE;
         }
+        let (mut followers, mut counterparts) = (Actions::NONE, Actions::NONE);
+        if syntax == Syntax::Minio {
+            (actions, followers) = minio_actions::split(actions, &named, effect, is_negated);
+            for counterpart in MinioAction::ALL.map(MinioAction::counterpart) {
+                if listed_counterparts.has(counterpart) != is_negated
+                    || (!is_negated && actions.has(counterpart))
+                {
+                    counterparts = counterparts.with(counterpart);
+                }
+            }
+        }
+        let named = if is_negated { Vec::new() } else { named };
         let (resources, is_elsewhere) = if needs_resources {
             let (value, is_elsewhere) = found.either("Resource", "NotResource")?;
             (Resources::read(value, kind, syntax)?, is_elsewhere)
@@ -154,6 +173,8 @@ impl Statement {
             principals,
             actions,
             literal_actions,
+            followers,
+            counterparts,
             admin_actions,
             has_minio_action,
             resources,
@@ -167,17 +188,26 @@ impl Statement {
         let is_admin = self.admin_actions.has(action);
         let actions = if request.is_literal {
             self.literal_actions
+        } else if request.is_minio_action {
+            self.counterparts
         } else {
             self.actions
         };
-        if !is_admin && !actions.has(action) {
+        let (is_direct, follows) = (actions.has(action), self.followers.has(action));
+        if !is_admin && !is_direct && !follows {
             return Reach::No;
         }
         let reach = match &self.principals {
             None => Reach::Yes,
             Some(principals) => principals.reach(request),
         };
-        if reach == Reach::No || !(is_admin || self.is_about(request)) {
+        if reach == Reach::No {
+            return Reach::No;
+        }
+        let is_covered = is_admin
+            || (is_direct && self.covers(self.resources.matches(request)))
+            || (follows && self.covers(self.resources.matches_bucket(request)));
+        if !is_covered {
             return Reach::No;
         }
         let mut conditions = self.conditions.iter();
@@ -200,8 +230,9 @@ impl Statement {
         self.conditions.iter().any(|condition| asks(&condition.key)) || self.variables().any(asks)
     }
 
-    fn is_about(&self, request: &Request<'_>) -> bool {
-        match self.resources.matches(request) {
+    /// Whether the statement applies to a resource, given whether its list of resources matches.
+    fn covers(&self, listed: Match) -> bool {
+        match listed {
             Match::Yes => !self.is_elsewhere,
             Match::No => self.is_elsewhere,
             Match::Unknown => self.is_elsewhere && self.effect == Effect::Deny,

@@ -11,7 +11,7 @@
 use minikv_base::ids::TenantId;
 use minikv_model::auth::action::Action;
 use minikv_model::auth::member::DirectoryUser;
-use minikv_model::auth::policy::{Dialect, Policy};
+use minikv_model::auth::policy::Policy;
 use minikv_model::auth::principal::{Principal, PrincipalRole};
 
 /// See the module documentation.
@@ -70,12 +70,15 @@ fn has_always(member: &DirectoryUser, action: Action) -> bool {
     // In MinIO's dialect, this action may be implied by ListBucket, and is then denied with it.
     let mut all = policies.clone().chain(narrowed.clone());
     if action == Action::ListBucketVersions
-        && all.clone().any(|policy| policy.dialect() == Dialect::Minio)
+        && member.has_minio_policy()
         && all.any(|policy| policy.can_deny(Action::ListBucket))
     {
         return false;
     }
     policies.clone().any(|policy| policy.always_allows(action))
+        && member
+            .prerequisite(action)
+            .is_none_or(|other| has_always(member, other))
         && policies.all(|policy| !policy.can_deny(action))
         && narrowed
             .clone()
@@ -91,7 +94,7 @@ mod tests {
     use minikv_model::auth::member::AttachedPolicy;
     use minikv_model::auth::permit::Decision;
     use minikv_model::auth::policy::{
-        ConditionValues, PolicyCaller, PolicyKind, PolicyQuery, Resource,
+        ConditionValues, Dialect, PolicyCaller, PolicyKind, PolicyQuery, Resource,
     };
     use proptest::prelude::*;
 

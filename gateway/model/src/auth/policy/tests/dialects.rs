@@ -172,3 +172,124 @@ fn names_that_older_builds_reject_are_flagged() {
         assert_eq!(policy.uses_minio_features(), is_new, "{text}");
     }
 }
+
+fn with_everything_allowed(deny: &str) -> String {
+    format!("{},{deny}", statement("Allow", "s3:*", "*"))
+}
+
+/// A new action must either exist in MinIO or follow one that does.
+#[test]
+fn every_s3_action_is_controlled_by_an_action_of_minio() {
+    let of_minio = "AbortMultipartUpload BypassGovernanceRetention CreateBucket DeleteBucket \
+        DeleteBucketPolicy DeleteObject DeleteObjectTagging DeleteObjectVersion \
+        DeleteObjectVersionTagging GetBucketCors GetBucketLocation GetBucketNotification \
+        GetBucketObjectLockConfiguration GetBucketPolicy GetBucketPolicyStatus GetBucketTagging \
+        GetBucketVersioning GetEncryptionConfiguration GetLifecycleConfiguration GetObject \
+        GetObjectAttributes GetObjectLegalHold GetObjectRetention GetObjectTagging GetObjectVersion \
+        GetObjectVersionAttributes GetObjectVersionTagging GetReplicationConfiguration \
+        ListAllMyBuckets ListBucket ListBucketMultipartUploads ListBucketVersions \
+        ListMultipartUploadParts PutBucketCors PutBucketNotification \
+        PutBucketObjectLockConfiguration PutBucketPolicy PutBucketTagging PutBucketVersioning \
+        PutEncryptionConfiguration PutLifecycleConfiguration PutObject PutObjectLegalHold \
+        PutObjectRetention PutObjectTagging PutObjectVersionTagging PutReplicationConfiguration \
+        RestoreObject";
+    let each = |effect: &str| {
+        let names = of_minio.split_whitespace();
+        let all = names.map(|name| statement(effect, &format!("s3:{name}"), "*"));
+        all.collect::<Vec<_>>().join(",")
+    };
+    let allow = parse(&each("Allow"), Dialect::Minio);
+    let deny = parse(&with_everything_allowed(&each("Deny")), Dialect::Minio);
+    for action in Action::ALL
+        .iter()
+        .filter(|one| one.name().starts_with("s3:"))
+    {
+        assert!(allows(&allow, *action, APP), "{action:?}");
+        assert!(!allows(&deny, *action, APP), "{action:?}");
+    }
+}
+
+#[test]
+fn publishing_needs_permission_to_put_the_bucket_policy() {
+    let deny = |action, resource| with_everything_allowed(&statement("Deny", action, resource));
+    let all_but =
+        |effect: &str, action: &str| statement(effect, action, "*").replace("Action", "NotAction");
+    for (statements, expected) in [
+        (statement("Allow", "s3:PutBucketPolicy", "app"), true),
+        (statement("Allow", "s3:*", "app/*"), true),
+        (statement("Allow", "s3:*", "app/alice/*"), false),
+        (statement("Allow", "s3:PutObject*", "*"), false),
+        (statement("Allow", "s3:Delete*", "*"), false),
+        (deny("s3:PutBucketPolicy", "app"), false),
+        (deny("s3:PutBucketPolicy", "other"), true),
+        (deny("s3:*", "app"), false),
+        (all_but("Allow", "s3:PutBucketPolicy"), false),
+        (all_but("Allow", "s3:GetObject"), true),
+        (
+            with_everything_allowed(&all_but("Deny", "s3:PutObject*")),
+            false,
+        ),
+        (
+            with_everything_allowed(&all_but("Deny", "s3:PutBucketPolicy")),
+            true,
+        ),
+    ] {
+        let policy = parse(&statements, Dialect::Minio);
+        for (action, resource) in [
+            (PutBucketPolicy, APP),
+            (PutBucketAcl, APP),
+            (PutBucketOwnershipControls, APP),
+            (PutBucketPublicAccessBlock, APP),
+            (PutBucketWebsite, APP),
+            (DeleteBucketWebsite, APP),
+            (PutObjectAcl, OBJECT),
+            (PutObjectVersionAcl, OBJECT),
+        ] {
+            assert_eq!(
+                allows(&policy, action, resource),
+                expected,
+                "{action:?}: {statements}"
+            );
+        }
+    }
+    let in_aws = parse(&deny("s3:PutBucketPolicy", "app"), Dialect::Aws);
+    assert!(allows(&in_aws, PutObjectAcl, OBJECT));
+    assert!(
+        in_aws
+            .dialect_difference()
+            .unwrap()
+            .contains("s3:PutBucketAcl")
+    );
+}
+
+#[test]
+fn action_that_minio_lacks_can_still_be_named() {
+    let allow = parse(
+        &statement("Allow", "s3:PutObjectAcl", "app/alice/*"),
+        Dialect::Minio,
+    );
+    assert!(allows(&allow, PutObjectAcl, OBJECT) && !allows(&allow, PutBucketAcl, APP));
+    for named in ["s3:PutObjectAcl", "s3:Put*"] {
+        let deny = with_everything_allowed(&statement("Deny", named, "app/alice/*"));
+        assert!(
+            !allows(&parse(&deny, Dialect::Minio), PutObjectAcl, OBJECT),
+            "{named}"
+        );
+    }
+    let all_but = "{'Effect':'Allow','NotAction':'s3:PutObjectAcl','Resource':'*'}";
+    assert!(!allows(
+        &parse(all_but, Dialect::Minio),
+        PutObjectAcl,
+        OBJECT
+    ));
+}
+
+#[test]
+fn extent_of_a_policy_includes_what_follows_from_it() {
+    let of = |effect, action| parse(&statement(effect, action, "*"), Dialect::Minio);
+    assert!(of("Allow", "s3:GetBucketPolicy").always_allows(GetObjectAcl));
+    assert!(of("Deny", "s3:PutBucketPolicy").can_deny(PutObjectAcl));
+    let listen = of("Allow", "s3:ListenBucketNotification");
+    assert!(listen.can_allow(ListBucket) && !listen.always_allows(ListBucket));
+    assert!(!allows(&listen, ListBucket, APP));
+}
