@@ -34,7 +34,7 @@ use minikv_model::object::origin::Address;
 use minikv_s3::access_log_format::TlsParameters;
 use minikv_s3::audited::{Auditor, RequestSummary};
 use minikv_s3::error::{name_region, refusal};
-use minikv_s3::host::Hosts;
+use minikv_s3::host::{Hosts, domains_of};
 use minikv_s3::long_copy::LateOutcome;
 use minikv_s3::minio_admin::{AdminPort, Recorded};
 use minikv_s3::reply_body::ReplyBody;
@@ -97,7 +97,7 @@ impl S3Port {
             .with_s3_url(config.s3_url.clone())
             .with_rates(rates);
         let options = S3Options {
-            domains: config.domains.clone(),
+            domains: domains_of(config),
             https: config.speaks_tls(),
             customer_keys: config.speaks_tls() || config.sse_c_over_http,
             signature_v2: config.signature_v2,

@@ -19,7 +19,7 @@ use s3s::validation::{AwsNameValidation, NameValidation};
 
 use super::ApiName;
 use super::access::{NoKeys, Routes};
-use super::audited::AuditedCaller;
+use super::audited::{AuditedCaller, text};
 use super::control;
 use super::cors;
 use super::encryption;
@@ -388,7 +388,14 @@ impl ErrorContext {
         route::no_operation(self.method.as_str(), self.place(hosts), &self.query())
     }
 
-    fn refuse(&self, hosts: &Hosts, error: WireError) -> Response<ReplyBody> {
+    fn refuse(&self, hosts: &Hosts, mut error: WireError) -> Response<ReplyBody> {
+        if matches!(error.code, "NoSuchBucket" | "InvalidBucketName")
+            && hosts.is_local_bucket(text(self.host.as_ref()))
+        {
+            error.message.push_str(
+                " (the host name selects the bucket; if it is this server's name, add it to the setting domains)",
+            );
+        }
         let says_methods = error.headers.iter().any(|(name, _)| name == ALLOW);
         let error = if error.status == StatusCode::METHOD_NOT_ALLOWED && !says_methods {
             route::with_methods(

@@ -104,8 +104,9 @@ impl WebsiteService {
         if !name.contains('.') || self.console_host.as_ref() == Some(&name) {
             return None;
         }
-        Some(self.hosts.bucket(&name).unwrap_or(name))
-            .filter(|bucket| check_bucket_name(bucket).is_ok())
+        // This port has no path style, so `minio.localhost` is a bucket too.
+        let prefix = self.hosts.split(&name).map(|(prefix, _)| prefix);
+        Some(prefix.unwrap_or(name)).filter(|bucket| check_bucket_name(bucket).is_ok())
     }
 
     async fn route(&self, request: &Parts) -> Result<Page, WireError> {
@@ -221,7 +222,7 @@ impl SiteRequest<'_> {
             let mut read = Request::builder()
                 .method(method)
                 .uri(format!("/{}", canonical::encode(key, true)))
-                .header(HOST, format!("{}.localhost", self.bucket))
+                .header(HOST, format!("{}.s3.localhost", self.bucket))
                 .body(ReplyBody::empty())
                 .map_err(invalid_uri)?;
             read.extensions_mut().clone_from(&self.request.extensions);

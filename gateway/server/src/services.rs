@@ -7,7 +7,7 @@ use minikv_cluster::kv::Credentials;
 use minikv_model::config::Config;
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_s3::audited;
-use minikv_s3::host::Hosts;
+use minikv_s3::host::{Hosts, domains_of};
 use minikv_service::ops::OpContext;
 use minikv_service::store::GatewayStore;
 use minikv_service::tenancy::audit::Audit;
@@ -129,7 +129,7 @@ fn start_audit(store: &OpenStore<'_>) -> Audit {
 }
 
 fn start_tracing(store: &OpenStore<'_>, tls: bool) -> Arc<Requests> {
-    let hosts = Hosts::new(&store.config().domains, tls);
+    let hosts = Hosts::new(&domains_of(store.config()), tls);
     let named = Arc::new(move |host: &str, path: &str| audited::named(&hosts, host, path));
     Arc::new(Requests::start_as_job(
         &store.loaded.telemetry,

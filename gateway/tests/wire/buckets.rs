@@ -329,6 +329,32 @@ async fn buckets_are_listed_sorted_and_in_pages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn server_can_have_a_name_under_localhost() {
+    let world = World::with_bucket().await;
+    assert_eq!(world.put("/minio").send().await.status, 200);
+    for host in [
+        "minio.localhost:9000",
+        "s3.localhost",
+        "minio.shop.localhost",
+    ] {
+        let put = world.put("/bucket/key").with("host", host).body(host);
+        assert_eq!(put.send().await.status, 200, "{host}");
+        let get = world.get("/key").with("host", format!("bucket.{host}"));
+        assert_eq!(get.send().await.text(), host);
+    }
+    world.expect_absent("/minio/bucket/key").await;
+    let unknown = world.get("/bucket/key").with("host", "files.localhost");
+    let unknown = unknown.send().await;
+    unknown.refused(404, "NoSuchBucket");
+    assert!(
+        unknown.text().contains("setting domains"),
+        "{}",
+        unknown.text()
+    );
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn bucket_can_be_named_in_the_host() {
     let world = World::with_bucket().await;
     for host in ["bucket.localhost:9000", "bucket.s3.test"] {
