@@ -37,6 +37,7 @@ pub mod host;
 mod import;
 pub mod inputs;
 mod labels;
+mod leading_slash;
 mod lifecycle;
 mod listen;
 mod listings;

@@ -25,6 +25,7 @@ use super::error::WireError;
 use super::headers;
 use super::import;
 use super::labels;
+use super::leading_slash;
 use super::lock;
 use super::minio;
 use super::reply_body::ReplyBody;
@@ -254,7 +255,7 @@ pub async fn delete_objects(
             .delete
             .objects
             .into_iter()
-            .map(target)
+            .map(|object| target(ctx, object))
             .collect::<Result<_, _>>()?,
         bypass_governance: lock::bypass(call)?,
     };
@@ -327,7 +328,7 @@ fn delete_outcome(
     deletion
 }
 
-fn target(object: ObjectIdentifier) -> Result<ops::DeleteTarget, WireError> {
+fn target(ctx: &OpContext, object: ObjectIdentifier) -> Result<ops::DeleteTarget, WireError> {
     let modified = match object.last_modified_time {
         None => None,
         Some(time) => Some(milliseconds(&time)?),
@@ -348,7 +349,7 @@ fn target(object: ObjectIdentifier) -> Result<ops::DeleteTarget, WireError> {
         ..Conditions::default()
     };
     Ok(ops::DeleteTarget {
-        key: object.key,
+        key: leading_slash::effective_key(ctx, object.key),
         version: object.version_id,
         conditions,
     })

@@ -42,6 +42,7 @@ use super::front::Admitted;
 use super::header_rules;
 use super::host::Hosts;
 use super::inputs;
+use super::leading_slash;
 use super::minio;
 use super::reply_body::ReplyBody;
 use super::request_body::Leftover;
@@ -126,7 +127,7 @@ pub async fn admit(
     }
     let policy = said.get("policy").map(PostPolicy::read).transpose()?;
     let key = match said.get("key") {
-        Some(key) if !key.is_empty() => key.to_owned(),
+        Some(key) if !key.is_empty() => leading_slash::effective_key(ctx, key.to_owned()),
         _ => {
             let message = "Bucket POST must contain a field named 'key'. If it is specified, please check the order of the fields.";
             return Err(WireError::bad("InvalidArgument", message).detail("ArgumentName", "key"));

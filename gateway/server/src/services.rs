@@ -61,9 +61,9 @@ impl Services {
         )
         .with_audit(audit.clone())
         .with_requests(requests.clone());
-        s3_port
-            .operations()
-            .set_auto_encryption(store.loaded.added.auto_encryption);
+        let (ops, added) = (s3_port.operations(), &store.loaded.added);
+        ops.set_auto_encryption(added.auto_encryption);
+        ops.set_strips_leading_slashes(added.strip_leading_slashes);
         Ok(Services {
             root,
             kms: Arc::new(kms),

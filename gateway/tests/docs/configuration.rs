@@ -98,6 +98,7 @@ const TOPICS: [Topic; 17] = [
         keys: &[
             "region",
             "signature-v2",
+            "strip-leading-slashes",
             "default-object-ownership",
             "cors-origins",
             "trusted-proxies",

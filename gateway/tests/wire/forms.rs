@@ -546,3 +546,13 @@ async fn form_without_credentials_is_an_anonymous_upload() {
     assert_eq!(from("https://app.example").send().await.status, 204);
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn form_key_loses_its_leading_slash_with_the_setting() {
+    let world = World::with_bucket().await;
+    world.ops.set_strips_leading_slashes(true);
+    let form = Form::signed("{\"key\":\"/up/a\"},", &[("key", "/up/a")]);
+    assert_eq!(form.post(&world).await.status, 204);
+    assert_eq!(world.get("/bucket").send().await.all("Key"), ["up/a"]);
+    world.stop().await;
+}

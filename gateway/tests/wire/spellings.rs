@@ -193,3 +193,36 @@ async fn plain_body_may_be_labeled_aws_chunked() {
     }
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leading_slashes_are_dropped_only_with_the_setting() {
+    let world = World::with_bucket().await;
+    let keys = async || world.get("/bucket").send().await.all("Key");
+    world.store("/bucket//kept", "x").await;
+    world.ops.set_strips_leading_slashes(true);
+
+    world.store("/bucket//a%20b", "one").await;
+    world.store("/bucket/%2F/c", "two").await;
+    for call in [
+        world.get("/bucket/a%20b"),
+        world.get("/bucket//a%20b?versionId=null"),
+        world.get("//a%20b").with("host", "bucket.localhost"),
+    ] {
+        assert_eq!(call.send().await.text(), "one");
+    }
+    let presigned = world.get("/bucket//c").send_in_url().await;
+    assert_eq!(presigned.text(), "two");
+    let copy = world.put("/bucket//d").with(SOURCE, "/bucket//c");
+    assert_eq!(copy.send().await.status, 200);
+    assert_eq!(keys().await, ["/kept", "a b", "c", "d"]);
+
+    assert_eq!(world.delete("/bucket//c").send().await.status, 204);
+    let list = "<Delete><Object><Key>/d</Key></Object></Delete>";
+    let batch = world.post("/bucket?delete").body(list);
+    let batch = batch.with("content-md5", md5_base64(list.as_bytes()));
+    assert_eq!(batch.send().await.status, 200);
+    // A key of only slashes must not become a request for the bucket.
+    assert_eq!(world.delete("/bucket//").send().await.status, 204);
+    assert_eq!(keys().await, ["/kept", "a b"]);
+    world.stop().await;
+}

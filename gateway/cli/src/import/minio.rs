@@ -46,6 +46,14 @@ pub fn warn_of_hidden_objects(output: Output) {
     );
 }
 
+/// The stored keys do not reveal whether an application sends the slash.
+pub fn warn_of_leading_slashes(output: Output) {
+    output.hint(
+        "MinIO drops a key's leading slash, but by default minikv keeps it, so an application that reads /a/b will not find a/b",
+        "if you have such an application, start the server with --strip-leading-slashes (docs/guides/from-minio.md#keys-with-a-leading-slash)",
+    );
+}
+
 /// MinIO ends a listing at a page of keys whose deletion it has yet to replicate.
 pub fn cut_listing(last_key: &str) -> Failure {
     let what = format!(

@@ -274,6 +274,7 @@ impl Import<'_> {
         }
         let account = self.minio.get_or_init(|| {
             minio::warn_of_hidden_objects(self.output);
+            minio::warn_of_leading_slashes(self.output);
             MinioAccount::read(self.source, self.source_key)
         });
         Ok(Some(ListingEvidence {

@@ -50,6 +50,10 @@ added_settings! {
     ///
     /// Below 2 GiB, the defaults of requests-in-flight, overlay-mib and block-cache-mib shrink in proportion.
     "limits.memory-mib" => memory_mib: u32 = 0,
+    /// Drops leading slashes from the keys of S3 requests, as MinIO does, so that /a/b and a/b are the same object.
+    ///
+    /// Set it on every node and gateway. S3 clients then cannot address stored keys that begin with a slash.
+    "strip-leading-slashes" => strip_leading_slashes: bool = false,
     /// URL of the Vault or OpenBao server whose transit engine protects the key ring, such as https://vault.example.org:8200.
     ///
     /// With http://, master keys cross the network in plain text. Proxies and redirects are not used. See docs/operations/key-management.md.

@@ -40,6 +40,7 @@ use super::error::WireError;
 use super::header_rules;
 use super::host::Hosts;
 use super::inputs;
+use super::leading_slash;
 use super::part_list;
 use super::request_body::{Leftover, RequestBody};
 use super::route::{self, ResourceLevel};
@@ -90,6 +91,9 @@ pub async fn admit(
     witness_time(ctx, address, &proof);
 
     normalize(&mut parts, &mut query, &proof, hosts)?;
+    if ctx.strips_leading_slashes() {
+        leading_slash::strip(&mut parts, hosts)?;
+    }
     // In CompleteMultipartUpload, checksum headers describe the object, not this body.
     let of_whole = parts.method == Method::POST && has_parameter(&query, "uploadId");
     let body = body_of(&parts.headers, &proof, of_whole)?;

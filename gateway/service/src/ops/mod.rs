@@ -207,6 +207,7 @@ struct Inner {
     tokens: TokenKey,
     ring: SharedRing,
     auto_encryption: AtomicBool,
+    strips_leading_slashes: AtomicBool,
     identities: Identities,
     federation: Federation,
     rules: lifecycle::LifecycleCache,
@@ -238,6 +239,7 @@ impl OpContext {
                 tokens,
                 ring,
                 auto_encryption: AtomicBool::new(false),
+                strips_leading_slashes: AtomicBool::new(false),
                 identities,
                 rules: lifecycle::LifecycleCache::default(),
                 logs: access_logs::AccessLogs::default(),
@@ -371,6 +373,19 @@ impl OpContext {
 
     fn auto_encryption(&self) -> bool {
         self.inner.auto_encryption.load(Ordering::Relaxed)
+    }
+
+    #[doc(hidden)]
+    pub fn set_strips_leading_slashes(&self, is_on: bool) {
+        self.inner
+            .strips_leading_slashes
+            .store(is_on, Ordering::Relaxed);
+    }
+
+    /// The setting `strip-leading-slashes`.
+    #[doc(hidden)]
+    pub fn strips_leading_slashes(&self) -> bool {
+        self.inner.strips_leading_slashes.load(Ordering::Relaxed)
     }
 
     /// Ends all bucket watches, for shutdown.
