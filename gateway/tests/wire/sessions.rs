@@ -297,3 +297,18 @@ async fn only_the_root_key_writes_preserved_versions() {
     assert_eq!(put().send().await.status, 200);
     world.stop().await;
 }
+
+/// Table catalogs add such a statement.
+#[tokio::test(flavor = "multi_thread")]
+async fn session_policy_may_mention_other_services() {
+    let world = World::with_bucket().await;
+    world.store("/bucket/key", "x").await;
+    let text = r#"{"Version":"2012-10-17","Statement":[
+        {"Effect":"Allow","Action":"s3:GetO*","Resource":"arn:aws:s3:::bucket/*"},
+        {"Effect":"Allow","Action":"kms:Decrypt","Resource":"*"}]}"#;
+    let encoded = minikv::auth::canonical::encode(text, false);
+    let session = Temporary::of(&assume(&world, ROOT, None, &encoded).await);
+    assert_eq!(session.send(world.get("/bucket/key")).await.status, 200);
+    assert_eq!(session.send(world.put("/bucket/key")).await.status, 403);
+    world.stop().await;
+}

@@ -4,7 +4,7 @@
 //! an error that names it, and no parameter may be repeated.
 
 use http::StatusCode;
-use minikv_model::auth::policy::{Policy, PolicyKind};
+use minikv_model::auth::policy::Policy;
 use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
 
 use crate::error::WireError;
@@ -196,8 +196,7 @@ impl StsForm<'_> {
             let constraint = format!("have length less than or equal to {LONGEST_POLICY}");
             return Err(unfit("...", "policy", &constraint));
         }
-        let policy = Policy::parse(text.as_bytes(), PolicyKind::User);
-        policy
+        Policy::parse_session(text)
             .map(Some)
             .map_err(|error| WireError::bad("MalformedPolicyDocument", error.to_string()))
     }

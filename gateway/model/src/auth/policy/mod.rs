@@ -28,6 +28,7 @@ mod migration;
 mod minio_actions;
 mod minio_values;
 mod names;
+mod other_services;
 mod pattern;
 mod principals;
 mod public;

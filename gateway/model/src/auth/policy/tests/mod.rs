@@ -3,6 +3,7 @@ mod dialects;
 mod documented;
 mod generated;
 mod naive;
+mod other_services;
 mod providers;
 mod public;
 mod rejected;
