@@ -109,8 +109,8 @@ fn key_of(call: &S3Call, names: [&'static str; 3]) -> Result<Option<CustomerKey>
     })
 }
 
-/// The client key for a call that reads an object or writes a part. Such calls reject all other
-/// encryption headers.
+/// The client key for a call that reads an object or completes an upload. Such calls reject all
+/// other encryption headers.
 pub fn customer_key(call: &S3Call) -> Result<Option<CustomerKey>, WireError> {
     if !is_mentioned(&call.headers) {
         return Ok(None);

@@ -79,15 +79,17 @@ pub async fn upload_part(
     call: &S3Call,
     input: UploadPartInput,
 ) -> Reply<UploadPartOutput> {
+    // minio-dotnet repeats the encryption headers of the upload on each part.
+    let stated = encryption::asked(call)?;
     let request = ops::UploadPart {
         bucket: headers::bucket(call, input.bucket),
         key: input.key,
         upload: input.upload_id,
         number: input.part_number,
-        customer_key: encryption::customer_key(call)?,
+        customer_key: stated.customer().cloned(),
         payload: call.take_payload(),
     };
-    let reply = ops::upload_part(ctx, &call.caller, request).await?;
+    let reply = ops::upload_part_with(ctx, &call.caller, request, &stated).await?;
     let mut out = HeaderMap::with_capacity(4);
     if let Ok(etag) = etag::quoted(&reply.etag).try_into() {
         out.insert(http::header::ETAG, etag);
@@ -102,6 +104,7 @@ pub async fn upload_part_copy(
     call: &S3Call,
     input: UploadPartCopyInput,
 ) -> Reply<UploadPartCopyOutput> {
+    let stated = encryption::asked(call)?;
     let request = ops::UploadPartCopy {
         source: source(call)?,
         range: call.header("x-amz-copy-source-range").map(str::to_owned),
@@ -109,9 +112,9 @@ pub async fn upload_part_copy(
         key: input.key,
         upload: input.upload_id,
         number: input.part_number,
-        customer_key: encryption::customer_key(call)?,
+        customer_key: stated.customer().cloned(),
     };
-    let copied = ops::upload_part_copy(ctx, &call.caller, request).await?;
+    let copied = ops::upload_part_copy_with(ctx, &call.caller, request, &stated).await?;
     let reply = &copied.reply;
     let mut document = Document::new("CopyPartResult");
     document.moment("LastModified", reply.part.modified_ms);

@@ -404,15 +404,8 @@ async fn encryption_headers_are_applied_or_rejected() {
         BASE64.encode("{\"a\":\"b\"}")
     );
     // Headers that only writes may have.
-    for call in [
-        world.get("/bucket/key"),
-        world.put("/bucket/key?partNumber=1&uploadId=x"),
-    ] {
-        call.with(METHOD, "AES256")
-            .send()
-            .await
-            .refused(400, "InvalidArgument");
-    }
+    let read = world.get("/bucket/key").with(METHOD, "AES256");
+    read.send().await.refused(400, "InvalidArgument");
     assert_eq!(
         world
             .head("/bucket/key")
@@ -619,6 +612,38 @@ async fn delete_by_size_uses_the_plain_size() {
             .with("x-amz-if-match-size", "1000");
         assert_eq!(delete.send().await.status, 204, "{kind:?}");
         world.expect_absent("/bucket/key").await;
+    }
+    world.stop().await;
+}
+
+/// minio-dotnet sends the headers of the upload with each part.
+#[tokio::test(flavor = "multi_thread")]
+async fn part_may_repeat_the_encryption_of_its_upload() {
+    let world = World::with_bucket().await;
+    world.store("/bucket/source", "x").await;
+    let (main, payroll) = (Kind::Kms("main"), Kind::Kms("payroll"));
+    for (of_upload, of_part, is_accepted) in [
+        (Kind::S3, Kind::S3, true),
+        (Kind::Kms(""), main, true),
+        (payroll, payroll, true),
+        (payroll, Kind::Kms(""), true),
+        (payroll, main, false),
+        (payroll, Kind::S3, false),
+        (Kind::S3, main, false),
+        (Kind::Plain, Kind::S3, false),
+    ] {
+        let opened = writing(world.post("/bucket/key?uploads"), of_upload);
+        let upload = opened.send().await.one("UploadId");
+        let uri = format!("/bucket/key?partNumber=1&uploadId={upload}");
+        let copy = world.put(&uri).with("x-amz-copy-source", "/bucket/source");
+        for call in [world.put(&uri).body("x"), copy] {
+            let reply = writing(call, of_part).send().await;
+            if is_accepted {
+                assert_eq!(reply.status, 200, "{of_upload:?}: {}", reply.text());
+            } else {
+                reply.refused(400, "InvalidArgument");
+            }
+        }
     }
     world.stop().await;
 }

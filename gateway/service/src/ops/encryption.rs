@@ -86,6 +86,34 @@ pub(super) fn check_customer_keys_allowed(bucket: &AuthorizedBucket<'_>) -> Resu
     Ok(())
 }
 
+/// Rejects a part whose request states another method, key or context than its upload has. A part
+/// need not state any.
+pub(super) fn check_part(
+    ctx: &OpContext,
+    of_upload: Option<&Guard>,
+    stated: &RequestedEncryption,
+) -> Result<(), OpError> {
+    let is_same = match (stated, of_upload) {
+        // A client's key is checked when it unwraps the upload's data key.
+        (RequestedEncryption::Nothing | RequestedEncryption::Customer(_), _)
+        | (RequestedEncryption::S3, Some(Guard::S3 { .. })) => true,
+        (RequestedEncryption::Kms(stated), Some(Guard::Kms(used))) => {
+            let ring = ctx.ring();
+            let is_used = |id: &str| ring.kms(Some(id)).is_ok_and(|key| key.name == used.name);
+            stated.key.as_deref().is_none_or(is_used)
+                && (stated.context.is_empty() || stated.context == used.context)
+        }
+        _ => false,
+    };
+    if is_same {
+        return Ok(());
+    }
+    Err(OpError::argument(
+        "x-amz-server-side-encryption",
+        "The encryption headers of this part differ from those of its upload. Omit them, or send the same ones as for CreateMultipartUpload.",
+    ))
+}
+
 /// Which key will wrap the data key.
 fn chosen(
     ctx: &OpContext,

@@ -169,8 +169,10 @@ pub use restore_object::check_restore;
 pub use transact::{
     KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, Transact, TransactError, TransactItem, transact,
 };
-pub use upload_part::{PartReply, UploadPart, upload_part};
-pub use upload_part_copy::{PartCopyReply, UploadPartCopy, upload_part_copy};
+pub use upload_part::{PartReply, UploadPart, upload_part, upload_part_with};
+pub use upload_part_copy::{
+    PartCopyReply, UploadPartCopy, upload_part_copy, upload_part_copy_with,
+};
 pub use usable_buckets::{usable_bucket_page, usable_folders};
 pub use version::VersionRef;
 pub use version_name::VersionName;

@@ -4,9 +4,9 @@ use futures::TryFutureExt;
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::checksum::{Algorithm, Checksum, Digests};
 use minikv_model::object::complete_plan::MAX_PARTS;
-use minikv_model::object::encryption::Guard;
 use minikv_model::object::encryption::keys::{CustomerKey, DataKey};
 use minikv_model::object::encryption::pieces::Sealer;
+use minikv_model::object::encryption::{Guard, RequestedEncryption};
 use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::{PartRecord, UploadRecord};
 
@@ -47,6 +47,16 @@ pub async fn upload_part(
     caller: &Caller,
     request: UploadPart,
 ) -> Result<PartReply, OpError> {
+    upload_part_with(ctx, caller, request, &RequestedEncryption::Nothing).await
+}
+
+/// Like `upload_part`, for a request that may repeat the encryption of its upload.
+pub async fn upload_part_with(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: UploadPart,
+    stated: &RequestedEncryption,
+) -> Result<PartReply, OpError> {
     let bucket =
         authorize::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
     let name = PartName {
@@ -55,7 +65,7 @@ pub async fn upload_part(
         upload: &request.upload,
         number: request.number,
     };
-    let target = PartTarget::find(ctx, name, request.customer_key.as_ref()).await?;
+    let target = PartTarget::find(ctx, name, request.customer_key.as_ref(), stated).await?;
     target.write(ctx, request.payload).await
 }
 
@@ -85,6 +95,7 @@ impl<'a> PartTarget<'a> {
         ctx: &OpContext,
         name: PartName<'a>,
         customer_key: Option<&CustomerKey>,
+        stated: &RequestedEncryption,
     ) -> Result<PartTarget<'a>, OpError> {
         let PartName {
             bucket,
@@ -108,6 +119,7 @@ impl<'a> PartTarget<'a> {
             encryption::check_customer_keys_allowed(bucket)?;
         }
         let guard = record.object.encryption.map(|encryption| encryption.guard);
+        encryption::check_part(ctx, guard.as_ref(), stated)?;
         Ok(PartTarget {
             bucket,
             key,

@@ -2,6 +2,7 @@
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::copy_plan;
+use minikv_model::object::encryption::RequestedEncryption;
 use minikv_model::object::encryption::keys::CustomerKey;
 
 use crate::ops::copy_object::{find_source, permit_source, readable};
@@ -41,6 +42,16 @@ pub async fn upload_part_copy(
     caller: &Caller,
     request: UploadPartCopy,
 ) -> VersionResult<PartCopyReply> {
+    upload_part_copy_with(ctx, caller, request, &RequestedEncryption::Nothing).await
+}
+
+/// Like `upload_part_copy`, for a request that may repeat the encryption of its upload.
+pub async fn upload_part_copy_with(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: UploadPartCopy,
+    stated: &RequestedEncryption,
+) -> VersionResult<PartCopyReply> {
     let bucket =
         authorize::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
     let name = PartName {
@@ -49,7 +60,7 @@ pub async fn upload_part_copy(
         upload: &request.upload,
         number: request.number,
     };
-    let target = PartTarget::find(ctx, name, request.customer_key.as_ref()).await?;
+    let target = PartTarget::find(ctx, name, request.customer_key.as_ref(), stated).await?;
     let source = permit_source(&bucket, &request.source).await?;
     let read = || async {
         let (version, record) = find_source(ctx, &source, &request.source).await?;
