@@ -319,7 +319,7 @@ def attributes_tell_parts_and_checksums():
         told = s3.get_object_attributes(
             Bucket=BUCKET, Key="attr", ObjectAttributes=["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"])
         assert told["ETag"] == done["ETag"].strip('"') and told["ObjectSize"] == len(first + second)
-        assert told["Checksum"] == {"ChecksumCRC32": done["ChecksumCRC32"], "ChecksumType": kind}
+        assert told["Checksum"] == {"ChecksumCRC32": done["ChecksumCRC32"].removesuffix("-2"), "ChecksumType": kind}
         assert told["ObjectParts"]["TotalPartsCount"] == 2
         assert [part["Size"] for part in told["ObjectParts"]["Parts"]] == [5 * MIB, 17]
         part = s3.get_object(Bucket=BUCKET, Key="attr", PartNumber=2, ChecksumMode="ENABLED")

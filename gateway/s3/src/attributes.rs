@@ -1,5 +1,7 @@
 //! GetObjectAttributes.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use http::HeaderMap;
 use http::header::LAST_MODIFIED;
 use minikv_model::object::attributes::{self, Attribute, AttributesError, PartsPage};
@@ -69,7 +71,9 @@ pub async fn get_object_attributes(
     }
     if let Some(checksum) = found.checksum.filter(|_| wants(Attribute::Checksum)) {
         document.inside("Checksum", |inner| {
-            inner.checksum(&checksum);
+            // Unlike other responses, this one has no `-N` after a composite checksum.
+            let name = format!("Checksum{}", checksum.algorithm.name());
+            inner.element(&name, BASE64.encode(&checksum.value));
             inner.element("ChecksumType", checksum.kind.name());
         });
     }

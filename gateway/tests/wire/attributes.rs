@@ -153,7 +153,14 @@ async fn parts_are_listed_in_pages_with_their_checksums() {
     assert_eq!(whole.all("PartNumber"), ["1", "4", "9"]);
     assert_eq!(whole.all("Size"), ["5242880", "5242880", "7"]);
     let told = whole.all("ChecksumSHA256");
-    assert!(told[0].ends_with("-3"), "{told:?}");
+    let head = world
+        .head("/bucket/key")
+        .with("x-amz-checksum-mode", "ENABLED");
+    let with_count = format!("{}-3", told[0]);
+    assert_eq!(
+        head.send().await.header("x-amz-checksum-sha256"),
+        with_count
+    );
     assert_eq!(told[1..], sums);
     assert_eq!(whole.one("ChecksumType"), "COMPOSITE");
 
