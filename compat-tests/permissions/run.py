@@ -17,7 +17,7 @@ from random import Random
 
 from harness import Server, free_ports, running_minio, until
 
-from . import anonymous, generate
+from . import anonymous, generate, operations
 from .accounts import Accounts, Caller, put_policy
 from .client import ROOT, Client, Request
 from .generate import Statement
@@ -110,6 +110,12 @@ class Comparison:
                 else:
                     self.counts[f"anonymous: {'allowed' if result else 'denied'}"] += 1
 
+    def compare_operations(self) -> None:
+        for outcome, description in operations.compare(self.minio, self.minikv):
+            self.counts[outcome] += 1
+            if outcome == "failed":
+                print(f"FAILED  {description}", flush=True)
+
     def compare_import(self, name: str, count: int) -> None:
         (self.home / "iam.zip").write_bytes(self.accounts.export())
         with ExitStack() as stack:
@@ -139,12 +145,16 @@ def main() -> None:
     parser.add_argument("--decisions", type=int, default=10_000)
     arguments = parser.parse_args()
     manual = (Path(__file__).parents[2] / "docs/guides/from-minio.md").read_text()
-    for name in INTENDED | INTENDED_FOR_ANONYMOUS:
+    for name in [*INTENDED, *INTENDED_FOR_ANONYMOUS, *operations.INTENDED.values()]:
         assert f"| {name} |" in manual, f"docs/guides/from-minio.md does not list {name!r}"
     counts, ports = Counter[str](), free_ports()
     for has_ldap in (False, True):
         with ExitStack() as stack:
-            Comparison(stack, arguments.binary, ports, Random(f"{arguments.seed} {has_ldap}"), has_ldap, counts).run(arguments.decisions // 2)
+            comparison = Comparison(stack, arguments.binary, ports, Random(f"{arguments.seed} {has_ldap}"), has_ldap, counts)
+            comparison.run(arguments.decisions // 2)
+            # With LDAP, MinIO has no local users.
+            if not has_ldap:
+                comparison.compare_operations()
     for outcome, count in sorted(counts.items()):
         print(f"{count:6}  {outcome}")
     for source in ("local", "LDAP", "OpenID Connect", "anonymous"):

@@ -70,6 +70,7 @@ async fn deletions_at_the_source_hide_no_key_and_omissions_cause_warnings() {
     let warnings = crate::process::text(&done.stderr);
     for expected in [
         "hides",
+        "leading slash,",
         "exclusion of folders",
         "x-minio-meta",
         "destination: lifecycle rules",

@@ -1,9 +1,11 @@
 //! MinIO's dialect. The expected results for S3 actions are those of a MinIO server of January 2025.
 
+use std::borrow::Cow;
+
 use crate::auth::action::Action::{self, *};
 use crate::auth::policy::{
-    Dialect, NoConditionValues, Policy, PolicyCaller, PolicyKind, PolicyQuery, PolicyVerdict,
-    Resource,
+    ConditionValues, Dialect, MinioAction, NoConditionValues, Policy, PolicyCaller, PolicyKind,
+    PolicyQuery, PolicyVerdict, Resource,
 };
 
 const APP: Resource<'static> = Resource::Bucket("app");
@@ -292,4 +294,35 @@ fn extent_of_a_policy_includes_what_follows_from_it() {
     let listen = of("Allow", "s3:ListenBucketNotification");
     assert!(listen.can_allow(ListBucket) && !listen.always_allows(ListBucket));
     assert!(!allows(&listen, ListBucket, APP));
+}
+
+#[test]
+fn watching_follows_minios_action() {
+    struct Watching;
+    impl ConditionValues for Watching {
+        fn get(&self, _: &str) -> Option<Vec<Cow<'_, str>>> {
+            None
+        }
+
+        fn minio_action(&self) -> Option<MinioAction> {
+            Some(MinioAction::ListenBucketNotification)
+        }
+    }
+    let query = PolicyQuery {
+        who: super::ann(),
+        action: ListBucket,
+        resource: APP,
+        facts: &Watching,
+    };
+    let listen = |effect| statement(effect, "s3:ListenBucketNotification", "app");
+    for (statements, may_watch, may_list) in [
+        (listen("Allow"), true, false),
+        (with_everything_allowed(&listen("Deny")), false, true),
+        (statement("Allow", "s3:ListBucket", "app"), true, true),
+    ] {
+        let policy = parse(&statements, Dialect::Minio);
+        let is_allowed = matches!(policy.says(&query), PolicyVerdict::Allow(_));
+        assert_eq!(is_allowed, may_watch, "{statements}");
+        assert_eq!(allows(&policy, ListBucket, APP), may_list, "{statements}");
+    }
 }
