@@ -1,4 +1,4 @@
-//! Reads AWS profiles from `~/.aws/credentials` and `~/.aws/config`.
+//! Reads AWS profiles from `~/.aws/credentials` and `~/.aws/config`, as botocore does.
 //!
 //! ```text
 //!   [default]                       [profile minio]          in `config`; `[minio]` in `credentials`
@@ -6,23 +6,36 @@
 //!   aws_secret_access_key = …       s3 =
 //!                                       addressing_style = path     (belongs to `s3`)
 //! ```
+//! Always true:
+//! * nothing is cached, so `Profile::read(…)?.keys()` returns the current credentials;
+//! * no error contains the arguments or the standard output of a `credential_process`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 
 use minikv_model::config::{Environment, Secret, text_file};
 use minikv_model::object::text::Syntax;
+use serde_json::Value;
 
 use crate::connection::ClientCredentials;
 use crate::exit::{Exit, Failure};
+
+/// Settings for sources of credentials that only the AWS tools can use.
+const UNSUPPORTED: [&str; 4] = ["role_arn", "sso_session", "sso_start_url", "login_session"];
+
+type Settings = BTreeMap<String, String>;
 
 /// Settings of one profile, from both files.
 #[derive(Default)]
 pub struct Profile {
     name: String,
-    values: BTreeMap<String, String>,
+    /// Those in `credentials` take precedence.
+    values: Settings,
+    /// Whether `credentials` has an access key, which takes precedence over `credential_process`.
+    has_shared_keys: bool,
     /// The files that contain settings for this profile.
-    found_in: Vec<PathBuf>,
+    found_in: Vec<String>,
 }
 
 impl Profile {
@@ -32,12 +45,11 @@ impl Profile {
             name: name.to_owned(),
             ..Profile::default()
         };
-        // `credentials` takes precedence, as in the AWS tools.
         for (variable, file) in [
             ("AWS_CONFIG_FILE", "config"),
             ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
         ] {
-            let Some(path) = place(variable, file, environment) else {
+            let Some(path) = locate(variable, file, environment) else {
                 continue;
             };
             let text = match text_file::read(&path, Syntax::Plain) {
@@ -50,9 +62,16 @@ impl Profile {
                     ));
                 }
             };
-            let values = section(&text, name);
+            let values = settings_of(&sections(&text), name, file == "config");
+            if file == "credentials" && values.contains_key("aws_access_key_id") {
+                profile.has_shared_keys = true;
+                // A token is valid only with the key in its own file.
+                profile
+                    .values
+                    .retain(|setting, _| !setting.ends_with("_token"));
+            }
             if !values.is_empty() {
-                profile.found_in.push(path);
+                profile.found_in.push(path.display().to_string());
                 profile.values.extend(values);
             }
         }
@@ -64,75 +83,178 @@ impl Profile {
     }
 
     pub fn region(&self) -> Option<String> {
-        self.values.get("region").cloned()
+        self.word("region").map(str::to_owned)
     }
 
+    /// A value of one line. Unlike in botocore, a comment may follow it.
+    fn word(&self, setting: &str) -> Option<&str> {
+        let line = self.values.get(setting)?.lines().next()?;
+        Some(line.split(" #").next()?.trim()).filter(|word| !word.is_empty())
+    }
+
+    /// Runs the profile's `credential_process`, if it has one.
     pub fn keys(&self) -> Result<ClientCredentials, Failure> {
-        let value = |name: &str| self.values.get(name);
-        let (Some(access_key), Some(secret_key)) =
-            (value("aws_access_key_id"), value("aws_secret_access_key"))
+        let from = format!("profile {} in {}", self.name, self.found_in.join(", "));
+        if !self.has_shared_keys
+            && let Some(command) = self.values.get("credential_process")
+        {
+            return run_process(command, &format!("the credential_process of {from}"));
+        }
+        let access_key = self.word("aws_access_key_id");
+        let Some((access_key, secret_key)) = access_key.zip(self.word("aws_secret_access_key"))
         else {
-            let name = &self.name;
-            return Err(if self.exists() {
-                // The AWS tools can export keys for roles, single sign-on and credential processes.
-                Failure::new(
-                    Exit::Denied,
-                    format!("AWS profile {name} has no access keys"),
-                )
-                .fix(format!(
-                    "eval \"$(aws configure export-credentials --profile {name} --format env)\""
-                ))
-            } else {
-                Failure::new(Exit::Denied, format!("AWS profile {name} does not exist"))
-                    .fix(format!("aws configure --profile {name}"))
-            });
+            return Err(self.missing_keys());
         };
-        let files: Vec<String> = self
-            .found_in
-            .iter()
-            .map(|path| path.display().to_string())
-            .collect();
+        let token = self
+            .word("aws_security_token")
+            .or(self.word("aws_session_token"));
         Ok(ClientCredentials {
-            access_key: access_key.clone(),
+            access_key: access_key.to_owned(),
             secret_key: Secret::new(secret_key),
-            session_token: value("aws_session_token").map(Secret::new),
-            from: format!("profile {} in {}", self.name, files.join(", ")),
+            session_token: token.map(Secret::new),
+            from,
         })
+    }
+
+    fn missing_keys(&self) -> Failure {
+        let name = &self.name;
+        let quoted =
+            |text: &str| shlex::try_quote(text).map_or_else(|_| text.to_owned(), String::from);
+        let unsupported = UNSUPPORTED
+            .into_iter()
+            .find(|setting| self.values.contains_key(*setting));
+        let Some(setting) = unsupported else {
+            let state = if self.exists() {
+                "has no access keys"
+            } else {
+                "does not exist"
+            };
+            return Failure::new(Exit::Denied, format!("AWS profile {name} {state}"))
+                .fix(format!("aws configure --profile {}", quoted(name)));
+        };
+        let export = format!(
+            "aws configure export-credentials --profile {}",
+            quoted(name)
+        );
+        let what = format!("AWS profile {name} uses {setting}, which minikv does not support");
+        Failure::new(Exit::Denied, what).fix(format!(
+            "create a profile that gets its keys from the AWS CLI, and use that one:\n\
+             aws configure set credential_process {} --profile {}",
+            quoted(&export),
+            quoted(&format!("{name}-keys"))
+        ))
     }
 }
 
-fn place(variable: &str, file: &str, environment: &Environment) -> Option<PathBuf> {
-    let named = environment.get(variable).map(PathBuf::from);
-    named.or_else(|| {
-        Some(
-            PathBuf::from(environment.get("HOME")?)
-                .join(".aws")
-                .join(file),
-        )
+/// Runs the command without a shell. `from` names it in messages.
+fn run_process(command: &str, from: &str) -> Result<ClientCredentials, Failure> {
+    let failed = |why: &str| {
+        Failure::new(Exit::Denied, format!("{from} {why}"))
+            .fix("run the command yourself; it must print JSON with Version 1, AccessKeyId and SecretAccessKey")
+    };
+    let words = shlex::split(command).unwrap_or_default();
+    let Some((program, arguments)) = words.split_first() else {
+        return Err(failed("is empty or has an unclosed quote"));
+    };
+    // It may ask for a one-time password.
+    let done = Command::new(program)
+        .args(arguments)
+        .stdin(Stdio::inherit())
+        .output();
+    let done = done.map_err(|cause| failed(&format!("cannot run {program}: {cause}")))?;
+    if !done.status.success() {
+        let error = String::from_utf8_lossy(&done.stderr);
+        return Err(failed(&format!(
+            "failed ({}): {}",
+            done.status,
+            error.trim()
+        )));
+    }
+    let printed: Value = serde_json::from_slice(&done.stdout)
+        .map_err(|cause| failed(&format!("printed invalid JSON: {cause}")))?;
+    if printed["Version"].as_u64() != Some(1) {
+        return Err(failed("did not print Version 1"));
+    }
+    let field = |name: &str| printed[name].as_str().filter(|text| !text.is_empty());
+    let required = |name: &str| field(name).ok_or_else(|| failed(&format!("printed no {name}")));
+    Ok(ClientCredentials {
+        access_key: required("AccessKeyId")?.to_owned(),
+        secret_key: Secret::new(required("SecretAccessKey")?),
+        session_token: field("SessionToken").map(Secret::new),
+        from: from.to_owned(),
     })
 }
 
-fn section(text: &str, name: &str) -> BTreeMap<String, String> {
-    let mut values = BTreeMap::new();
-    let mut inside = false;
+fn locate(variable: &str, file: &str, environment: &Environment) -> Option<PathBuf> {
+    let default = format!("~/.aws/{file}");
+    let path = environment.get(variable).unwrap_or(&default);
+    match path.strip_prefix("~/") {
+        Some(rest) => Some(PathBuf::from(environment.get("HOME")?).join(rest)),
+        None => Some(PathBuf::from(path)),
+    }
+}
+
+/// Parses the syntax of Python's `configparser` into titles and their settings. A line that is indented
+/// more than the setting above it continues that setting.
+fn sections(text: &str) -> Vec<(&str, Settings)> {
+    let mut sections: Vec<(&str, Settings)> = Vec::new();
+    let mut above: Option<(String, usize)> = None;
     for line in text.lines() {
-        // Indented lines belong to the setting above them.
-        if line.starts_with([' ', '\t', '#', ';']) {
+        let (indent, line) = (line.len() - line.trim_start().len(), line.trim());
+        if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
         }
-        let line = line.trim();
-        if let Some(title) = line.strip_prefix('[').and_then(|l| l.split(']').next()) {
-            let title = title.trim();
-            let title = title.strip_prefix("profile ").unwrap_or(title);
-            inside = title.trim() == name;
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| inside) {
-            // A comment begins after white space.
-            let value = value.split(" #").next().unwrap_or(value);
-            values.insert(key.trim().to_ascii_lowercase(), value.trim().to_owned());
+        if let (Some((name, depth)), Some((_, settings))) = (&above, sections.last_mut())
+            && indent > *depth
+        {
+            settings
+                .entry(name.clone())
+                .or_default()
+                .extend(["\n", line]);
+        } else if let Some((title, _)) =
+            line.strip_prefix('[').and_then(|rest| rest.split_once(']'))
+        {
+            sections.push((title.trim(), Settings::new()));
+            above = None;
+        } else if let (Some((name, value)), Some((_, settings))) =
+            (line.split_once(['=', ':']), sections.last_mut())
+        {
+            let name = name.trim().to_ascii_lowercase();
+            settings.insert(name.clone(), value.trim().to_owned());
+            above = Some((name, indent));
         }
     }
-    values.retain(|_, value| !value.is_empty());
-    values
+    sections
+}
+
+/// The settings of a profile in one file. Unlike in botocore, the other file's form of title is accepted
+/// too, with a lower precedence.
+fn settings_of(sections: &[(&str, Settings)], name: &str, is_config: bool) -> Settings {
+    let precedence = |title: &str| {
+        let is_prefixed = title
+            .strip_prefix("profile ")
+            .is_some_and(|rest| rest.trim() == name)
+            || shlex::split(title).is_some_and(|words| words == ["profile", name]);
+        if is_prefixed || title == name {
+            Some(1 + u8::from(is_prefixed == is_config))
+        } else {
+            (title == "DEFAULT").then_some(0)
+        }
+    };
+    let mut found: Vec<(u8, &Settings)> = sections
+        .iter()
+        .filter_map(|(title, settings)| Some((precedence(title)?, settings)))
+        .collect();
+    if found.iter().all(|(precedence, _)| *precedence == 0) {
+        return Settings::new();
+    }
+    found.sort_by_key(|(precedence, _)| *precedence);
+    let mut merged = Settings::new();
+    for (_, settings) in found {
+        merged.extend(settings.clone());
+    }
+    merged.retain(|_, value| !value.is_empty());
+    merged
 }
 
 #[cfg(test)]
@@ -160,6 +282,84 @@ mod tests {
         let fix = |name| profile(name).keys().unwrap_err().fix.unwrap();
         assert!(fix("sso").contains("export-credentials --profile sso"));
         assert_eq!(fix("nobody"), "aws configure --profile nobody");
+    }
+
+    /// The keys of the profile `p`, separated by spaces.
+    fn keys(config: &str, credentials: &str) -> Result<String, Failure> {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("a"), config).unwrap();
+        std::fs::write(dir.path().join("b"), credentials).unwrap();
+        let environment = Environment::of(&[
+            ("HOME", dir.path().to_str().unwrap()),
+            ("AWS_CONFIG_FILE", "~/a"),
+            ("AWS_SHARED_CREDENTIALS_FILE", "~/b"),
+        ]);
+        let keys = Profile::read("p", &environment)?.keys()?;
+        let token = keys
+            .session_token
+            .as_ref()
+            .map_or("-", |token| token.expose());
+        Ok(format!(
+            "{} {} {token}",
+            keys.access_key,
+            keys.secret_key.expose()
+        ))
+    }
+
+    #[test]
+    fn profile_may_use_the_whole_syntax_of_configparser() {
+        for config in [
+            "[profile p]\n  ID = A\n  SECRET = S",
+            "\t[profile p]\n\tID: A\n\t\t; comment\n\nSECRET:S",
+            "[profile  \"p\"] # comment\nID=A\nSECRET=S",
+            "[profile p]\n ID = A\n s3 =\n  ID = no\n\n  [profile q]\n SECRET = S",
+            "[DEFAULT]\nID = no\nSECRET = S\n[profile p]\nID = A",
+            "[profile p]\nID = A\nSECRET = S\n[p]\nID = no",
+            "[p]\nID = A\nSECRET = S # comment",
+        ] {
+            let config = config
+                .replace("ID", "aws_access_key_id")
+                .replace("SECRET", "aws_secret_access_key");
+            assert_eq!(keys(&config, "").unwrap(), "A S -", "{config}");
+        }
+    }
+
+    #[test]
+    fn credential_process_ranks_between_the_keys_of_the_two_files() {
+        let config = r#"[profile p]
+aws_access_key_id = no
+aws_secret_access_key = no
+aws_session_token = no
+credential_process = echo '{"Version": 1, "AccessKeyId": "A",'
+    '"SecretAccessKey": "$S", "SessionToken": "T"}'"#;
+        assert_eq!(keys(config, "").unwrap(), "A $S T");
+        let credentials = "[p]\naws_access_key_id = B\naws_secret_access_key = C";
+        assert_eq!(keys(config, credentials).unwrap(), "B C -");
+    }
+
+    #[test]
+    fn failed_credential_process_is_explained_without_its_secrets() {
+        for (command, why) in [
+            ("/nonexistent hunter2", "cannot run /nonexistent"),
+            ("echo 'hunter2", "unclosed quote"),
+            (
+                "sh -c 'echo hunter2; echo locked >&2; exit 3'",
+                "3): locked",
+            ),
+            ("echo hunter2", "invalid JSON"),
+            (
+                r#"echo '{"Version": "hunter2"}'"#,
+                "did not print Version 1",
+            ),
+            (
+                r#"echo '{"Version": 1, "SecretAccessKey": "hunter2"}'"#,
+                "printed no AccessKeyId",
+            ),
+        ] {
+            let config = format!("[profile p]\ncredential_process = {command}");
+            let text = keys(&config, "").unwrap_err().text();
+            assert!(text.contains(why) && !text.contains("hunter2"), "{text}");
+        }
     }
 
     #[test]
