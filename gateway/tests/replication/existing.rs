@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 
-use super::side::until;
+use super::relay::{Action, Relay};
+use super::side::{Side, until};
+use super::sites::through;
 use super::{MARKERS, Pair, document, everything, rule};
 
 /// Waits for a resync that started after `since` to finish, and returns it.
@@ -54,6 +56,20 @@ fn resync_copies_only_what_the_destination_lacks() {
     let second = walked(&pair, &first["begun_ms"]);
     assert_eq!((&second["keys"], &second["sent"]), (&12.into(), &0.into()));
     assert_eq!(pair.equal().len(), 31);
+}
+
+/// The relay hides the header that SeaweedFS does not send.
+#[test]
+fn resync_repeats_no_deleted_key_at_a_site_that_does_not_report_delete_markers() {
+    let there = Side::start();
+    let relay = Relay::start(&there.address, |_| Action::Hide("x-amz-delete-marker"));
+    let pair = through(there, &relay);
+    pair.here.put("/photos/a", "1");
+    pair.here.delete("/photos/a");
+    assert_eq!(pair.equal().len(), 2);
+    pair.here.run(&["replication", "resync", "photos"]);
+    assert_eq!(walked(&pair, &Value::Null)["sent"], 0);
+    assert_eq!(pair.equal().len(), 2);
 }
 
 /// Only the delete marker was replicated, because the rule was added after the object.

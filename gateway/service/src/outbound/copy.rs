@@ -116,6 +116,12 @@ pub fn legal_hold_xml(on: bool) -> String {
     format!("<LegalHold><Status>{}</Status></LegalHold>", hold_name(on))
 }
 
+/// The prefix under which SeaweedFS lists only the versions of `key`. With `key` itself as the prefix,
+/// keys such as `key/1` can fill the first page, and no later page has `key`. `None` if it is too long.
+pub fn seaweedfs_versions_folder(key: &str) -> Option<String> {
+    Some(format!("{key}.versions")).filter(|prefix| prefix.len() <= 1024)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,6 +13,7 @@ use minikv_model::object::{metadata, replica};
 
 use super::link::ReplicationLink;
 use super::resync::LocalVersion;
+use crate::outbound::copy::seaweedfs_versions_folder;
 use crate::outbound::store::{StoreError, StoreRequest, StoreResponse};
 use crate::outbound::xml::{Element, url_decoded};
 
@@ -58,7 +59,7 @@ pub struct Replica {
 
 impl ReplicationLink {
     pub async fn there(&self, key: &str) -> Result<DestinationState, StoreError> {
-        match self.head(key, None).await {
+        let listed = match self.head(key, None).await {
             Ok(answer) => {
                 if let Some(newest) = self.identify(&answer, key).await? {
                     return Ok(DestinationState {
@@ -66,13 +67,19 @@ impl ReplicationLink {
                         markers: 0,
                     });
                 }
+                self.listed(key).await?
             }
-            Err(error) if is_hidden(&error) => {}
-            Err(error) if error.is_missing() => return Ok(DestinationState::default()),
+            Err(error) if is_hidden(&error) => self.listed(key).await?,
+            // SeaweedFS does not say whether a delete marker hides the key.
+            Err(error) if error.is_missing() => match self.listed(key).await {
+                // Without the permission to list versions, HEAD is the only evidence.
+                Err(error) if error.status() == Some(StatusCode::FORBIDDEN) => Vec::new(),
+                listed => listed?,
+            },
             Err(error) => return Err(error),
-        }
+        };
         let (mut there, mut heads) = (DestinationState::default(), 0);
-        for listed in self.listed(key).await? {
+        for listed in listed {
             match listed {
                 Listed::Marker => there.markers += 1,
                 Listed::Version(_) if heads == MOST_HEADS => break,
@@ -193,11 +200,20 @@ impl ReplicationLink {
 
     /// The newest versions of a key.
     async fn listed(&self, key: &str) -> Result<Vec<Listed>, StoreError> {
-        let ask = StoreRequest::bucket(Method::GET, &self.to.bucket)
-            .query("versions", "")
-            .query("prefix", key)
-            .query("encoding-type", "url");
-        Ok(versions_of(&self.ask(ask).await?.xml(), key))
+        let ask = |prefix: &str| {
+            StoreRequest::bucket(Method::GET, &self.to.bucket)
+                .query("versions", "")
+                .query("prefix", prefix)
+                .query("encoding-type", "url")
+        };
+        let mut page = self.ask(ask(key)).await?.xml();
+        if page.text_of("IsTruncated") == "true"
+            && versions_of(&page, key).is_empty()
+            && let Some(folder) = seaweedfs_versions_folder(key)
+        {
+            page = self.ask(ask(&folder)).await?.xml();
+        }
+        Ok(versions_of(&page, key))
     }
 }
 
@@ -213,7 +229,16 @@ fn is_hidden(error: &StoreError) -> bool {
 
 /// Extracts one key's versions from a page that may include other keys with the same prefix.
 fn versions_of(page: &Element, key: &str) -> Vec<Listed> {
-    let of_key = |line: &&Element| url_decoded(line.text_of("Key")) == key;
+    // SeaweedFS ignores `encoding-type`, so a `+` or `%` in its listing is part of the key.
+    let is_plain = page.text_of("EncodingType") != "url" && page.text_of("Prefix").starts_with(key);
+    let of_key = |line: &&Element| {
+        let name = line.text_of("Key");
+        if is_plain {
+            name == key
+        } else {
+            url_decoded(name) == key
+        }
+    };
     let lines = page.children.iter().filter(of_key);
     lines
         .filter_map(|line| match line.name.as_str() {
@@ -236,5 +261,12 @@ mod tests {
                     </ListVersionsResult>";
         let found = versions_of(&Element::parse(page).unwrap(), "a b");
         assert_eq!(found, [Listed::Marker, Listed::Version("2".to_owned())]);
+    }
+
+    #[test]
+    fn keys_are_not_decoded_if_the_store_has_not_encoded_them() {
+        let page = "<ListVersionsResult><Prefix>a+%41</Prefix><DeleteMarker><Key>a+%41</Key></DeleteMarker></ListVersionsResult>";
+        let found = versions_of(&Element::parse(page).unwrap(), "a+%41");
+        assert_eq!(found, [Listed::Marker]);
     }
 }
