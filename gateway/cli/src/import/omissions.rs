@@ -45,10 +45,8 @@ impl Buckets<'_> {
                 // Most stores lack these settings, and an import requires no permission for them.
                 Err(_) => return Ok(()),
             };
-            // A store that ignores the sub-resource lists the bucket instead.
-            let is_setting = parsed(&theirs).is_some_and(|root| root.name != "ListBucketResult");
             let text = String::from_utf8_lossy(&theirs);
-            if is_setting
+            if parsed(&theirs).is_some()
                 && signs.iter().any(|sign| text.contains(sign))
                 && !self
                     .at_destination(resource)

@@ -15,6 +15,8 @@
 //!
 //! Elsewhere: the bucket itself, its versioning and object lock (`bucket`).
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use http::Method;
 use minikv_service::outbound::xml::Element;
@@ -243,7 +245,16 @@ pub(super) async fn get(
     let call = ClientCall::new(Method::GET)
         .bucket(bucket)
         .query(resource, "");
-    Ok(client.send(call).await?.1)
+    let document = client.send(call).await?.1;
+    // A store that ignores the sub-resource lists the bucket instead.
+    if parsed(&document).is_some_and(|root| root.name == "ListBucketResult") {
+        let what = format!("the store does not support ?{resource}");
+        return Err(Failure {
+            code: Some("NotImplemented".to_owned()),
+            ..Failure::new(Exit::Failure, what)
+        });
+    }
+    Ok(document)
 }
 
 pub(super) async fn put(
@@ -317,9 +328,13 @@ fn is_shared(acl: &[u8]) -> bool {
     let grants = acl
         .all("AccessControlList")
         .flat_map(|list| list.all("Grant"));
-    grants
+    let others: BTreeSet<_> = grants
         .flat_map(|grant| grant.all("Grantee"))
-        .any(|grantee| grantee.text_of("ID") != owner)
+        .filter(|grantee| grantee.text_of("ID") != owner || owner.is_empty())
+        .map(|grantee| grantee.text_of("ID"))
+        .collect();
+    // Garage names no owner, and lists the caller as the only grantee.
+    others.len() > usize::from(owner.is_empty())
 }
 
 /// Whether two documents are equivalent, ignoring element order and whitespace.
@@ -352,6 +367,23 @@ mod tests {
         assert!(!says_something(b"<NotificationConfiguration xmlns=\"x\"/>"));
         assert!(says_something(b"{\"Statement\": []}"));
         assert!(says_something(b"<Tagging><TagSet/></Tagging>"));
+    }
+
+    #[test]
+    fn only_grantee_of_an_acl_without_an_owner_is_not_another_account() {
+        for (owner, grantees, expected) in [
+            ("a", "a", false),
+            ("a", "b", true),
+            ("", "a a", false),
+            ("", "a b", true),
+        ] {
+            let grant = |id: &str| format!("<Grant><Grantee><ID>{id}</ID></Grantee></Grant>");
+            let grants = grantees.split(' ').map(grant).collect::<Vec<_>>().concat();
+            let acl = format!(
+                "<A><Owner><ID>{owner}</ID></Owner><AccessControlList>{grants}</AccessControlList></A>"
+            );
+            assert_eq!(is_shared(acl.as_bytes()), expected, "{acl}");
+        }
     }
 
     #[test]
