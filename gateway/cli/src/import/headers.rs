@@ -15,6 +15,7 @@
 
 use http::header::{AsHeaderName, CONTENT_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 use minikv_model::object::dates;
 use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata;
@@ -23,6 +24,7 @@ use minikv_model::object::replica;
 use minikv_service::outbound::copy::{REDIRECT, STORAGE_CLASS, put};
 
 use super::plan::Dated;
+use super::transfer::length;
 
 pub const MTIME: &str = "x-amz-meta-mtime";
 pub const ENCRYPTION: &str = "x-amz-server-side-encryption";
@@ -30,6 +32,7 @@ const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-algorithm";
 pub const TAG_COUNT: &str = "x-amz-tagging-count";
 const CHECKSUM: &str = "x-amz-checksum-";
 const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
+const STORED_ENCODING: &str = "x-goog-stored-content-encoding";
 
 pub fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
     headers.get(name).and_then(|value| value.to_str().ok())
@@ -118,20 +121,36 @@ pub fn checksum(source: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
     Some((name.clone(), value.clone()))
 }
 
-/// Algorithm and type of an upload's checksum, for the headers that begin an upload.
-pub fn upload_checksum(source: &HeaderMap) -> Option<(String, &'static str)> {
-    let (name, value) = source.iter().find(|(name, _)| is_checksum(name))?;
-    let algorithm = name.as_str().strip_prefix(CHECKSUM)?.to_ascii_uppercase();
-    let is_composite = match text(source, CHECKSUM_TYPE) {
-        Some(kind) => kind == "COMPOSITE",
-        None => value.as_bytes().contains(&b'-'),
+/// Algorithm and type of the checksum for a multipart copy of the object.
+pub fn upload_checksum(source: &HeaderMap) -> Option<(Algorithm, ChecksumKind)> {
+    let (algorithm, value) = source
+        .iter()
+        .find_map(|(name, value)| Some((Algorithm::by_header(name.as_str())?, value)))?;
+    let kind = match text(source, CHECKSUM_TYPE).and_then(ChecksumKind::by_name) {
+        Some(kind) => kind,
+        None if value.as_bytes().contains(&b'-') => ChecksumKind::Composite,
+        None => ChecksumKind::FullObject,
     };
-    let kind = if is_composite {
-        "COMPOSITE"
+    // Garage sends neither a type nor a part count, and an object may be too large for a single PUT.
+    let kind = if algorithm.allows(kind) {
+        kind
     } else {
-        "FULL_OBJECT"
+        algorithm.default_kind()
     };
     Some((algorithm, kind))
+}
+
+/// Whether the store may have decompressed an object that it lists with `listed` bytes. Google Cloud
+/// Storage does so unless the client accepts gzip.
+pub fn may_be_decompressed(response: &HeaderMap, listed: u64) -> bool {
+    !response.contains_key(CONTENT_ENCODING)
+        && (length(response) != Some(listed) || text(response, STORED_ENCODING) == Some("gzip"))
+}
+
+/// Whether a response is in gzip because the object is, and not because a proxy has compressed it.
+pub fn is_stored_gzip(response: &HeaderMap, listed: u64) -> bool {
+    text(response, CONTENT_ENCODING).is_some_and(|encoding| encoding.contains("gzip"))
+        && (length(response) == Some(listed) || text(response, STORED_ENCODING) == Some("gzip"))
 }
 
 pub fn is_checksum(name: &HeaderName) -> bool {
@@ -257,7 +276,47 @@ mod tests {
         assert_eq!(checksum(&of_parts), None);
         assert_eq!(
             upload_checksum(&of_parts),
-            Some(("SHA256".into(), "COMPOSITE"))
+            Some((Algorithm::Sha256, ChecksumKind::Composite))
         );
+    }
+
+    #[test]
+    fn upload_gets_a_checksum_type_that_its_algorithm_allows() {
+        use ChecksumKind::{Composite, FullObject};
+        for (algorithm, value, stated, expected) in [
+            (Algorithm::Sha1, "AAAA", "", Composite),
+            (Algorithm::Sha256, "AAAA", "FULL_OBJECT", Composite),
+            (Algorithm::Crc32, "AAAA-2", "", Composite),
+            (Algorithm::Crc32, "AAAA", "COMPOSITE", Composite),
+            (Algorithm::Crc32c, "AAAA", "", FullObject),
+            (Algorithm::Crc64Nvme, "AAAA-2", "", FullObject),
+        ] {
+            let source = headers(&[
+                ("x-amz-checksum-algorithm", algorithm.name()),
+                (algorithm.header(), value),
+                (CHECKSUM_TYPE, stated),
+            ]);
+            assert_eq!(upload_checksum(&source), Some((algorithm, expected)));
+        }
+    }
+
+    #[test]
+    fn gzip_is_kept_only_if_the_object_is_stored_in_it() {
+        let (gzip, stored) = (("content-encoding", "gzip"), (STORED_ENCODING, "gzip"));
+        let (same, other) = (("content-length", "7"), ("content-length", "9"));
+        for (response, is_decompressed, is_stored) in [
+            (vec![same], false, false),
+            (vec![], true, false),
+            (vec![other], true, false),
+            (vec![same, stored], true, false),
+            (vec![gzip, same], false, true),
+            (vec![gzip, stored], false, true),
+            (vec![gzip, other], false, false),
+            (vec![gzip], false, false),
+        ] {
+            let head = headers(&response);
+            let found = (may_be_decompressed(&head, 7), is_stored_gzip(&head, 7));
+            assert_eq!(found, (is_decompressed, is_stored), "{response:?}");
+        }
     }
 }

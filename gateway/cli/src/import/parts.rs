@@ -13,7 +13,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use http::Method;
-use minikv_model::object::checksum::Algorithm;
 use minikv_model::object::complete_plan;
 use minikv_model::object::etag::{multipart_etag, unquoted};
 use minikv_model::object::import;
@@ -97,6 +96,7 @@ struct Upload<'a> {
     cut: ImportPartSplit,
     /// Whether the ETags of the copied parts must combine to the source's ETag.
     is_md5: bool,
+    is_gzip: bool,
     import_header: String,
 }
 
@@ -110,7 +110,7 @@ impl Transfer<'_> {
     ) -> Result<CopyAttempt, Failure> {
         let call = self.read(Method::HEAD, place);
         let call = call.header("x-amz-checksum-mode", "ENABLED");
-        let head = match self.source.send(call).await {
+        let head = match self.open_stored(call, listed.bytes).await {
             Err(failure) if failure.exit == Exit::NotFound => {
                 return Ok(CopyAttempt::Copied(Copied::Gone));
             }
@@ -120,7 +120,7 @@ impl Transfer<'_> {
                 let named = self.source.stream(probe).await.err();
                 return Err(at_source(named.unwrap_or(failure)));
             }
-            answer => answer.map_err(at_source)?.0,
+            answer => answer.map_err(at_source)?.1,
         };
         let seen = SourceObjectInfo::of(&head, listed.bytes);
         if seen != *listed {
@@ -132,8 +132,8 @@ impl Transfer<'_> {
         };
 
         let import_header = self.import_header(place.version, &head)?;
-        let checksum = headers::upload_checksum(&head)
-            .and_then(|(name, kind)| Some((Algorithm::by_name(&name)?, Some(kind))));
+        let checksum =
+            headers::upload_checksum(&head).map(|(algorithm, kind)| (algorithm, Some(kind.name())));
         let create = RemoteUpload::begin::<ClientCall>(self.into, place.key, checksum)
             .copied(self.headers(place, &head).await?);
         let open = self.uploads.begin(self.into, place.key, create).await?;
@@ -142,6 +142,7 @@ impl Transfer<'_> {
         let upload = Upload {
             remote: &open.remote,
             import_header,
+            is_gzip: headers::is_stored_gzip(&head, seen.bytes),
             seen: &seen,
             cut: sizes.map_or_else(
                 || ImportPartSplit::guess(&seen, way),
@@ -229,7 +230,10 @@ impl Transfer<'_> {
         let mut put: ClientCall = upload.remote.part(index);
         // An empty part cannot be expressed as a range.
         if !range.is_empty() {
-            let call = self.read(Method::GET, place);
+            let mut call = self.read(Method::GET, place);
+            if upload.is_gzip {
+                call = call.header("accept-encoding", "gzip");
+            }
             let call = call.header("if-match", format!("\"{}\"", upload.seen.etag));
             let call = call.header("range", format!("bytes={}-{}", range.start, range.end - 1));
             if !upload.is_md5 {

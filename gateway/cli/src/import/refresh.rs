@@ -188,9 +188,10 @@ impl Refresh<'_> {
         let transfer = self.transfer;
         let _permit = transfer.permits.acquire().await;
         let place = ImportedVersion { key, version };
-        let theirs = head(transfer.source, transfer.read(Method::HEAD, place)).await;
-        let Some(theirs) = theirs.map_err(at_source)? else {
-            return Ok(Outcome::Done);
+        let call = transfer.read(Method::HEAD, place);
+        let theirs = match transfer.open_stored(call, version.size).await {
+            Err(failure) if failure.exit == Exit::NotFound => return Ok(Outcome::Done),
+            response => response.map_err(at_source)?.1,
         };
         let Some((copy, ours, compared)) = self
             .find_copy(key, (version, &theirs), here, paired)

@@ -20,6 +20,7 @@ use minikv_base::types::preserved::Preserved;
 use minikv_model::object::checksum::Algorithm;
 use minikv_model::object::etag::{unhex, unquoted};
 use minikv_model::object::import::{self, ImportRequest};
+use minikv_service::outbound::stall::ResponseBody;
 use minikv_service::outbound::xml::Element;
 use tokio::sync::Semaphore;
 
@@ -198,6 +199,24 @@ impl Transfer<'_> {
         }
     }
 
+    /// Sends a GET or HEAD for an object of `listed` bytes. Also returns the call that yields the object
+    /// as it is stored. Only a second call accepts gzip, because proxies would compress other objects.
+    pub async fn open_stored(
+        &self,
+        call: ClientCall,
+        listed: u64,
+    ) -> Result<(ClientCall, HeaderMap, ResponseBody), Failure> {
+        let (head, body) = self.source.stream(call.clone()).await?;
+        if headers::may_be_decompressed(&head, listed) {
+            let call = call.clone().header("accept-encoding", "gzip");
+            let (head, body) = self.source.stream(call.clone()).await?;
+            if headers::is_stored_gzip(&head, listed) {
+                return Ok((call, head, body));
+            }
+        }
+        Ok((call, head, body))
+    }
+
     async fn whole(
         &self,
         place: ImportedVersion<'_>,
@@ -208,7 +227,7 @@ impl Transfer<'_> {
         let call = self
             .read(Method::GET, place)
             .header("x-amz-checksum-mode", "ENABLED");
-        let (head, mut body) = match self.source.stream(call.clone()).await {
+        let (call, head, mut body) = match self.open_stored(call, place.version.size).await {
             Err(failure) if failure.exit == Exit::NotFound => {
                 return Ok(CopyAttempt::Copied(Copied::Gone));
             }

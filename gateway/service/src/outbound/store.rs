@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, RETRY_AFTER};
+use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, RETRY_AFTER};
 use http::response::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -395,6 +395,8 @@ impl RemoteStore {
         let (mut parts, ()) = request.body(()).map_err(SendError::Request)?.into_parts();
         parts.headers = ask.headers.clone();
         route.client.identify(&mut parts.headers)?;
+        // Not signed, because Google Cloud Storage and proxies change it.
+        let accepted = parts.headers.remove(ACCEPT_ENCODING);
         // Some proxies require `Content-Length` for PUT and POST even if the body is empty.
         if ![Method::GET, Method::HEAD].contains(&parts.method) {
             parts
@@ -425,6 +427,9 @@ impl RemoteStore {
             signed.map_err(|cause| {
                 SendError::Token(format!("the request cannot be signed: {cause}"))
             })?;
+        }
+        if let Some(accepted) = accepted {
+            parts.headers.insert(ACCEPT_ENCODING, accepted);
         }
         let body = match &mut ask.body {
             _ if ask.len == 0 => whole(Bytes::new()),
