@@ -4,6 +4,7 @@ mod attributes;
 mod changes;
 mod errors;
 mod fidelity;
+mod listings;
 mod memory_use;
 mod minio;
 mod network;

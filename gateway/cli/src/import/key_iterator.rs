@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use tokio::sync::mpsc::Sender;
+use minikv_service::outbound::copy::seaweedfs_versions_folder;
 
 use super::listing::{BucketListing, Key, PageMarker, Version, VersionPage};
 use super::transfer::is_from_source;
@@ -35,19 +35,33 @@ impl<'a> BucketListing<'a> {
         }
     }
 
-    /// The version with the ID of `version`, as it is listed now.
-    pub async fn find(&self, key: &str, version: &Version) -> Result<Option<Version>, Failure> {
+    /// The versions of one key as they are listed now, newest first.
+    pub async fn versions_of(&self, key: &str) -> Result<Vec<Version>, Failure> {
+        let (mut versions, is_truncated) = self.first_page(key, key).await?;
+        if is_truncated && let Some(folder) = seaweedfs_versions_folder(key) {
+            let (newer, _) = self.first_page(&folder, key).await?;
+            versions.retain(|version| newer.iter().all(|known| known.id != version.id));
+            versions = [newer, versions].concat();
+        }
+        Ok(versions)
+    }
+
+    /// The versions of `key` on the first page for `prefix`, and whether more pages follow.
+    async fn first_page(&self, prefix: &str, key: &str) -> Result<(Vec<Version>, bool), Failure> {
         let mut keys = BucketListing {
-            prefix: key,
+            prefix,
             with_details: false,
             ..*self
         }
         .keys();
-        // A key sorts before all others that begin with it.
-        let found = Box::pin(keys.next())
-            .await?
-            .filter(|found| found.name == key);
-        let mut versions = found.into_iter().flat_map(|found| found.versions);
+        let page = Box::pin(keys.next_page()).await?;
+        let found = page.into_iter().find(|found| found.name == key);
+        Ok((found.unwrap_or_default().versions, keys.next.is_some()))
+    }
+
+    /// The version with the ID of `version`, as it is listed now.
+    pub async fn find(&self, key: &str, version: &Version) -> Result<Option<Version>, Failure> {
+        let mut versions = self.versions_of(key).await?.into_iter();
         Ok(versions.find(|now| now.id == version.id && now.is_marker == version.is_marker))
     }
 
@@ -99,16 +113,10 @@ impl KeyIterator<'_> {
         Ok(self.complete.pop_front())
     }
 
-    /// Sends the keys page by page, so that the source lists while the receiver works. Ends after an
-    /// error, or when the receiver is dropped.
-    pub async fn read_ahead(&mut self, pages: Sender<Result<VecDeque<Key>, Failure>>) {
-        while let Ok(slot) = pages.reserve().await {
-            match self.fill().await {
-                Ok(()) if self.complete.is_empty() => return,
-                Ok(()) => slot.send(Ok(std::mem::take(&mut self.complete))),
-                Err(failure) => return slot.send(Err(failure)),
-            }
-        }
+    /// The keys of the next page. Empty at the end of the listing.
+    pub async fn next_page(&mut self) -> Result<VecDeque<Key>, Failure> {
+        self.fill().await?;
+        Ok(std::mem::take(&mut self.complete))
     }
 
     async fn fill(&mut self) -> Result<(), Failure> {

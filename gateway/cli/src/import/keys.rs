@@ -85,12 +85,59 @@ impl OneBucket<'_> {
                 }
             }
             // The last write may have succeeded even though its response was lost.
-            let mut again = self.here.clone();
-            again.prefix = &key.name;
-            here = VersionLookup::new(again).versions(&key.name).await?;
+            here = self.versions_here(&key.name).await?;
         }
         self.report.show_progress();
         Ok(())
+    }
+
+    async fn versions_here(&self, key: &str) -> Result<Vec<Version>, Failure> {
+        let mut listing = self.here.clone();
+        listing.prefix = key;
+        VersionLookup::new(listing).versions(key).await
+    }
+
+    /// Like `copy`, for a key that the version listing has omitted. `current` is from the object listing.
+    pub async fn copy_missed(
+        &self,
+        name: String,
+        current: Version,
+        has_bucket: bool,
+    ) -> Result<(), Failure> {
+        let versions = match self.missed_versions(&name, current).await {
+            Ok(versions) if versions.is_empty() => return Ok(()),
+            Ok(versions) => versions,
+            Err(failure) if is_transient(&failure) => return Err(at_source(failure)),
+            Err(failure) => {
+                self.report.failure(&name, at_source(failure));
+                return Ok(());
+            }
+        };
+        let here = if has_bucket {
+            self.versions_here(&name).await?
+        } else {
+            Vec::new()
+        };
+        self.copy(Key { name, versions }, here).await
+    }
+
+    /// Empty if the key has been deleted.
+    async fn missed_versions(&self, key: &str, current: Version) -> Result<Vec<Version>, Failure> {
+        let versions = self.source.versions_of(key).await?;
+        if !versions.is_empty() {
+            return Ok(versions);
+        }
+        let call = ClientCall::new(Method::HEAD).bucket(self.transfer.from);
+        match self.transfer.source.send(call.key(key)).await {
+            Err(failure) if failure.exit == Exit::NotFound => return Ok(versions),
+            response => response?,
+        };
+        let what =
+            "it does not list the versions of this object, so only the current one can be copied";
+        let failure = Failure::new(Exit::Failure, what)
+            .fix("check whether the object has older versions before you retire the source");
+        self.report.failure(key, at_source(failure));
+        Ok(vec![current])
     }
 
     fn warn_of_listed(&self, key: &Key) {

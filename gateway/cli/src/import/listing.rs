@@ -103,10 +103,11 @@ impl BucketListing<'_> {
         from: Option<&PageMarker>,
         with_details: bool,
     ) -> Result<VersionPage, Failure> {
+        let prefix = prefix_to_request(self.prefix, from);
         let mut call = ClientCall::new(Method::GET)
             .bucket(self.bucket)
             .query("encoding-type", "url")
-            .query("prefix", self.prefix);
+            .query("prefix", prefix);
         call = match self.has_versions {
             true => call.query("versions", ""),
             false => call.query("list-type", "2"),
@@ -135,8 +136,28 @@ impl BucketListing<'_> {
                 false => "ListBucketResult",
             },
         )?;
-        Ok(VersionPage::read(&answer))
+        let mut page = VersionPage::read(&answer);
+        let is_wanted = |(key, _): &(String, Version)| key.starts_with(self.prefix);
+        if prefix != self.prefix && !page.lines.iter().all(is_wanted) {
+            page.lines.retain(is_wanted);
+            page.next = None;
+        }
+        Ok(page)
     }
+}
+
+/// SeaweedFS uses a key as its continuation token. If that key is in the folder `PREFIX/`, it ends the
+/// listing with the folder, and omits keys such as `PREFIX-old/a`. A shorter prefix avoids that.
+fn prefix_to_request<'a>(prefix: &'a str, from: Option<&PageMarker>) -> &'a str {
+    let mut shorter = prefix.chars();
+    if let Some(PageMarker::Objects { token }) = from
+        && token
+            .strip_prefix(prefix)
+            .is_some_and(|rest| rest.starts_with('/'))
+    {
+        shorter.next_back();
+    }
+    shorter.as_str()
 }
 
 impl VersionPage {
@@ -358,6 +379,21 @@ mod tests {
                 ..Key::default()
             };
             assert_eq!(key.is_in_order(), is_in_order, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn prefix_is_shortened_only_for_a_token_in_the_folder_of_that_name() {
+        for (prefix, token, expected) in [
+            ("a/bé", "a/bé/1", "a/b"),
+            ("a/b", "a/b-old/1", "a/b"),
+            ("a/", "a/1", "a/"),
+            ("a", "YS8x", "a"),
+            ("", "/1", ""),
+        ] {
+            let token = token.to_owned();
+            let from = PageMarker::Objects { token };
+            assert_eq!(prefix_to_request(prefix, Some(&from)), expected);
         }
     }
 

@@ -12,11 +12,13 @@
 //!   `--overwrite` is given.
 //!
 //! Elsewhere: which versions are missing (`plan`, `history`), how they are copied and checked (`keys`, `transfer`, `parts`),
-//! changes under the same ETag (`refresh`), buckets (`bucket`, `settings`), users (`iam`).
+//! keys that a listing omits (`cross_check`), changes under the same ETag (`refresh`),
+//! buckets (`bucket`, `settings`), users (`iam`).
 
 mod attributes;
 mod bucket;
 mod changes;
+mod cross_check;
 mod details;
 mod headers;
 mod history;
@@ -45,9 +47,10 @@ use std::rc::Rc;
 use attributes::{Attribute, SourceAttributes};
 use bucket::Prepared;
 use clap::Args;
+use cross_check::CheckedListing;
 use details::ListingEvidence;
 use futures::future::{FutureExt, try_join};
-use futures::stream::{self, TryStreamExt};
+use futures::stream::{self, StreamExt, TryStreamExt};
 use http::Method;
 use iam::IamImport;
 use keys::OneBucket;
@@ -323,16 +326,41 @@ impl Import<'_> {
                 preserves: buckets.preserves,
             },
             source: source.clone(),
-            here: here.clone(),
+            here,
             evidence: evidence.unwrap_or_default(),
             report,
             args: self.args,
         };
+        let mut listed = CheckedListing::new(source, report);
+        while !listed.is_done() {
+            self.copy_listed(&keys, &mut listed, prepared).await?;
+            // No other copy is running, so no key is copied twice at the same time.
+            stream::iter(listed.take_missed())
+                .map(|(name, current)| keys.copy_missed(name, current, prepared.exists))
+                .buffer_unordered(self.args.parallel.into())
+                .try_collect::<()>()
+                .await?;
+        }
+        if let Some(last) = &listed.keys.cut_after {
+            report.failure("", minio::cut_listing(last));
+        }
+        Ok(())
+    }
+
+    /// Copies keys until the listing ends or pauses.
+    async fn copy_listed(
+        &self,
+        keys: &OneBucket<'_>,
+        listed: &mut CheckedListing<'_>,
+        prepared: &Prepared,
+    ) -> Result<(), Failure> {
         let (sender, mut pages) = mpsc::channel::<Result<VecDeque<Key>, Failure>>(1);
         let theirs = stream::poll_fn(move |context| pages.poll_recv(context))
             .map_ok(|page| stream::iter(page.into_iter().map(Ok)))
             .try_flatten();
-        let ours = prepared.exists.then(|| VersionLookup::new(here));
+        let ours = prepared
+            .exists
+            .then(|| VersionLookup::new(keys.here.clone()));
         let both = stream::try_unfold((theirs, ours), |(mut theirs, mut ours)| async move {
             let Some(key) = theirs.try_next().await.map_err(at_source)? else {
                 return Ok(None);
@@ -347,11 +375,7 @@ impl Import<'_> {
             .map_ok(|(key, here)| keys.copy(key, here))
             .try_buffer_unordered(self.args.parallel.into())
             .try_collect::<()>();
-        let mut listed = source.keys();
         try_join(listed.read_ahead(sender).map(Ok), copied).await?;
-        if let Some(last) = &listed.cut_after {
-            report.failure("", minio::cut_listing(last));
-        }
         Ok(())
     }
 }
