@@ -329,6 +329,12 @@ step_minio_history() {
   with_clients python compat-tests/migration/source_changes.py "$minikv"
 }
 
+step other-stores full 10 release
+step_other_stores() {
+  [ -x "$cache/stores/bin/weed" ] || micromamba create -y -q -p "$cache/stores" -c conda-forge garage=2.2.0 seaweedfs=4.18 >/dev/null
+  PATH=$PATH:$cache/stores/bin with_clients python compat-tests/migration/other_stores.py "$minikv"
+}
+
 step site-failures full 30 more-tools
 step_site_failures() { with_clients python compat-tests/replication/site_failures.py "$minikv"; }
 

@@ -47,7 +47,7 @@ step_lint() {
   # Without distance/__init__.py, which would have the same module name as bench/distance.py.
   PYTHONPATH='' with_clients mypy --cache-dir /dev/null --strict bench/{,shared/}*.py compat-tests/helm compat-tests/distance/[!_]*.py \
     compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} compat-tests/storage/snapshots_in_backups.py \
-    compat-tests/clients/{,tensorstore/}*.py compat-tests/replication/*.py compat-tests/migration/{object_history,source_changes}.py
+    compat-tests/clients/{,tensorstore/}*.py compat-tests/replication/*.py compat-tests/migration/{object_history,other_stores,source_changes}.py
   with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py compat-tests/release_files/host_system.py
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
   cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
