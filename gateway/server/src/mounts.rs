@@ -25,7 +25,7 @@ pub fn require_mounted(dir: &Path) -> io::Result<()> {
     }
     let dir = std::path::absolute(dir)?;
     // Other mount points are not examined, because they may hang.
-    let expected: Vec<PathBuf> = mount_points(&String::from_utf8_lossy(&fstab))
+    let expected: Vec<PathBuf> = expected_points(&String::from_utf8_lossy(&fstab))
         .map(|point| {
             if dir.starts_with(&point) {
                 resolve_links(&point)
@@ -50,6 +50,16 @@ pub(crate) fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
         .lines()
         .filter(|line| !line.trim_start().starts_with('#'));
     lines.filter_map(|line| line.split_whitespace().nth(1).map(unescape))
+}
+
+/// Omits directories that are bound onto themselves, which only changes their mount options.
+fn expected_points(fstab: &str) -> impl Iterator<Item = PathBuf> {
+    let lines = fstab.lines().filter(|line| {
+        let mut fields = line.split_whitespace().map(unescape);
+        let (source, point) = (fields.next(), fields.next());
+        source != point
+    });
+    lines.flat_map(mount_points)
 }
 
 fn unescape(field: &str) -> PathBuf {
@@ -128,6 +138,7 @@ mod tests {
 /dev/sdc /mnt/late/ xfs nofail
 /dev/sdd /mnt/sandboxed xfs nofail
 /dev/sde /mnt/my\\040disk xfs nofail
+/opt/ /opt none bind,nosuid
 #/dev/sdf /mnt/retired xfs nofail";
 
     const MOUNTINFO: &str = "\
@@ -136,15 +147,17 @@ mod tests {
 3 1 8:16 / /mnt/mounted ro - xfs /dev/sdb rw
 4 3 8:16 /data /mnt/mounted/data rw - xfs /dev/sdb rw
 5 1 0:30 /mnt/sandboxed /mnt/sandboxed rw - btrfs /dev/sda rw,subvol=/
-6 1 8:96 / /mnt/late/other rw - xfs /dev/sdg rw";
+6 1 8:96 / /mnt/late/other rw - xfs /dev/sdg rw
+7 1 0:30 /opt /opt rw,nosuid - btrfs /dev/sda rw,subvol=/";
 
     #[test]
     fn only_a_listed_mount_point_without_its_file_system_is_missing() {
-        let expected: Vec<_> = mount_points(FSTAB).collect();
+        let expected: Vec<_> = expected_points(FSTAB).collect();
         for (dir, missing) in [
             ("/srv/minikv", None),
             ("/home/ann", None),
             ("/mnt/mounted/data", None),
+            ("/opt/minikv", None),
             ("/mnt/retired", None),
             ("/mnt/later", None),
             ("/mnt/late/other/data", None),
