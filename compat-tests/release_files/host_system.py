@@ -76,10 +76,12 @@ def nothing_is_created_before_the_mount(preparation: str) -> None:
         [ $code = 1 ] # which the units retry
         refused server --data-dir link/below/it
         refused server 'late/d{1...2}'
+        refused server --data-dir ssd --drives 'late/d{1...2}'
         serve
         minikv backup vault
         refused backup late/vault
         refused restore vault --data-dir late
+        refused restore vault --data-dir ssd --drives 'late/d{1...2}'
         refused restore --follow http://127.0.0.1:9001 --data-dir late --once
         [ $code = 1 ]
         kill $! && wait $!

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use minikv_base::env::Env;
 use minikv_base::env::disk::{DiskPath, RealDisk};
-use minikv_model::config::drives::{DATA_DIR_ON_DRIVE, expand_with_home, names_drives};
+use minikv_model::config::drives::{DATA_DIR_ON_DRIVE, expand_with_home, is_in_use, names_drives};
 use minikv_model::config::{ConfigError, Environment, LoadedConfig, ServerRole};
 pub use minikv_storage::mirror::MirrorError;
 use minikv_storage::mirror::{MirrorOptions, MirroredDisk};
@@ -116,6 +116,14 @@ fn require_mounted(dir: &Path) -> Result<(), MirrorError> {
     })
 }
 
+fn require_drives_mounted(found: &[DriveSurvey]) -> Result<(), MirrorError> {
+    // A drive with an obstacle may hang.
+    for drive in found.iter().filter(|drive| drive.obstacle.is_none()) {
+        require_mounted(&drive.path)?;
+    }
+    Ok(())
+}
+
 /// A directory from which a command can read the files of a running server, such as
 /// `credentials.toml`. It may be a copy in a mirror, so never write there.
 pub fn locate(path: &Path) -> Result<PathBuf, MirrorError> {
@@ -164,6 +172,9 @@ impl DataDir {
             if loaded.config.role == ServerRole::Node {
                 require_unambiguous(&loaded.config.data_dir)?;
                 require_mounted(&loaded.config.data_dir)?;
+                if !is_in_use(&loaded.config.data_dir) {
+                    require_drives_mounted(&drives::survey(&loaded.drives.paths, SURVEY_TIMEOUT))?;
+                }
             }
             return Ok(DataDir::plain(&loaded.config.data_dir));
         }
@@ -274,10 +285,7 @@ fn place_new(loaded: &LoadedConfig, found: &[DriveSurvey]) -> Result<Option<Path
     if !(joins || (may_join && given(&config.replace).is_some())) {
         drives::require_unused(&dir, found).map_err(MemberError::from)?;
     }
-    // A drive with an obstacle may hang.
-    for drive in found.iter().filter(|drive| drive.obstacle.is_none()) {
-        require_mounted(&drive.path)?;
-    }
+    require_drives_mounted(found)?;
     if let Some(drive) = found.iter().find(|drive| drive.has_minio_files) {
         let dir = drive.path.clone();
         return Err(ConfigError::MinioStore { dir }.into());

@@ -162,6 +162,11 @@ async fn from_backup(
         .map(drive_list::expand)
         .transpose()?
         .unwrap_or_default();
+    for drive in &listed {
+        minikv_server::mounts::require_mounted(drive).map_err(|cause| {
+            Failure::io(format!("cannot restore to {}", drive.display()), &cause)
+        })?;
+    }
     let data_dir = DataDir::of_stopped_node(&dir, Access::Create).await?;
     let source = RestoreSource {
         place: &place,
