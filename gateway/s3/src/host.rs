@@ -143,6 +143,8 @@ mod tests {
             ("photos.minio.localhost", Some("photos")),
             ("photos.s3.shop.localhost", Some("photos")),
             ("minio.s3.localhost", Some("minio")),
+            ("photos.s3.s3.localhost", Some("photos.s3")),
+            ("s3.logs.s3.localhost", Some("s3.logs")),
             ("s3.example.org", None),
             ("localhost:9000", None),
             ("127.0.0.1:9000", None),

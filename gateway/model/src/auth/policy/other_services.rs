@@ -4,7 +4,8 @@
 //! affect a request to minikv, so they are removed before the policy goes into a token. The token
 //! then stays small, and older nodes can read it.
 //!
-//! Always true: the remaining policy allows and denies the same S3 requests as the original in AWS.
+//! Always true: the remaining policy allows and denies the same S3 actions as the original in AWS.
+//! Unlike AWS, minikv checks no `kms:` action for SSE-KMS objects, so a Deny of one has no effect.
 
 use serde_json::{Map, Value, json};
 
