@@ -214,6 +214,10 @@ impl DriveSpace {
         for drive in available.drives.values_mut() {
             let sharing = *per_pool.get(&self.pool_of(drive)).unwrap_or(&1);
             let data_dir = self.data_dirs.get(&NodeId(drive.node));
+            // In a pool, `free` may be what the drive's own quota leaves, and is divided all the same. A
+            // whole share of a rebuild would then stop packing when the drives are half full.
+            let is_pooled = data_dir.is_some_and(|dir| dir.pools.contains_key(&drive.id.0));
+            let for_rebuild = rebuild_share(drive) / if is_pooled { sharing } else { 1 };
             let snapshots = data_dir.and_then(|dir| dir.snapshots.as_ref());
             let snapshots = snapshots.filter(|state| state.drives.contains_key(&drive.id.0));
             let for_snapshots = snapshots.map_or(0, |state| state.reserved);
@@ -223,7 +227,7 @@ impl DriveSpace {
                 .map(|bytes| bytes / sharing);
             drive.free /= sharing;
             let working = placement::working_space(drive);
-            let for_new_data = reserved + for_snapshots + working + rebuild_share(drive);
+            let for_new_data = reserved + for_snapshots + working + for_rebuild;
             let headroom = drive.free.saturating_add(drive.fragment_bytes) / HEADROOM_DIVISOR;
             let kept = match space_use {
                 SpaceUse::Reclaiming => 0,

@@ -8,7 +8,7 @@ use crate::plan::health::survey;
 use crate::plan::outlook::{PackTotals, discount_stalled, is_stalled, obstacle};
 use crate::plan::placement::place;
 use crate::plan::scheme::{SchemeChoice, target};
-use crate::plan::space::{DriveSpace, PackRequest};
+use crate::plan::space::{DriveSpace, PackRequest, SpaceUse};
 
 /// Every drive has 100 GiB of fragments, and this much free space.
 fn store(nodes: u64, drives: u64, free: u64) -> DriveSpace {
@@ -20,6 +20,22 @@ fn store(nodes: u64, drives: u64, free: u64) -> DriveSpace {
         topology,
         data_dirs: Default::default(),
     }
+}
+
+#[test]
+fn datasets_with_quotas_in_one_pool_take_packs_until_they_are_nearly_full() {
+    let takes_packs = |free| {
+        let mut space = store(1, 8, free);
+        let report = DataDirSpace {
+            pools: (1..=8).map(|id| (id, 100)).collect(),
+            ..DataDirSpace::default()
+        };
+        space.data_dirs.insert(NodeId(1), report);
+        let available = space.available(SpaceUse::Packing);
+        available.drives.values().all(|drive| drive.free > 0)
+    };
+    assert!(takes_packs(60 * GIB));
+    assert!(!takes_packs(10 * GIB));
 }
 
 /// Packs of the target scheme, with fragments of 1 GiB.
