@@ -121,15 +121,22 @@ pub fn resolve_own_name(address: &str) -> Option<Vec<SocketAddr>> {
     {
         return None;
     }
-    let outbound = outbound_address().map(|ip| SocketAddr::new(ip, port));
+    let outbound =
+        outbound_address(Ipv4Addr::UNSPECIFIED.into()).map(|ip| SocketAddr::new(ip, port));
     Some(outbound.into_iter().chain([loopback]).collect())
 }
 
-/// The source address of the default route, if there is one. Connecting a UDP socket sends nothing.
-fn outbound_address() -> Option<IpAddr> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9)).ok()?;
-    Some(socket.local_addr().ok()?.ip())
+/// The source address of the default route, if there is one. `unspecified` is `0.0.0.0` or `::`, and selects
+/// the family. Connecting a UDP socket sends nothing.
+pub fn outbound_address(unspecified: IpAddr) -> Option<IpAddr> {
+    let distant = match unspecified {
+        IpAddr::V4(_) => "192.0.2.1:9",
+        IpAddr::V6(_) => "[2001:db8::1]:9",
+    };
+    let socket = UdpSocket::bind((unspecified, 0)).ok()?;
+    socket.connect(distant).ok()?;
+    let ip = socket.local_addr().ok()?.ip();
+    (!ip.is_unspecified()).then_some(ip)
 }
 
 /// A container sees its host and the host's other containers at private addresses.

@@ -14,11 +14,12 @@
 //! * the CA signs only certificates of this server, for this machine's names and the configured ones.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 
 use minikv_base::env::disk::DiskPath;
+use minikv_base::env::host::outbound_address;
 use minikv_model::config::Config;
 use minikv_model::object::dates;
 use minikv_model::object::etag::hex;
@@ -242,12 +243,12 @@ pub fn names(config: &Config) -> Vec<String> {
                     .filter(|h| is_name(h))
                     .map(str::to_owned),
             );
-            // `[::]` also accepts IPv4.
-            let families = [addr, (Ipv4Addr::UNSPECIFIED, 0).into()];
+            // `[::]` also accepts IPv4. The default route is known even if a sandbox hides the interfaces.
+            let families = [addr.ip(), Ipv4Addr::UNSPECIFIED.into()];
             names.extend(
                 families
                     .into_iter()
-                    .filter_map(own_address)
+                    .filter_map(outbound_address)
                     .map(|ip| ip.to_string()),
             );
             let all = interfaces.get_or_insert_with(interface_addresses).iter();
@@ -287,19 +288,6 @@ fn interface_addresses() -> Vec<IpAddr> {
             Vec::new()
         }
     }
-}
-
-/// This machine's outbound address, which is known even if a sandbox hides the interfaces. Connecting
-/// a UDP socket consults the routing table and sends nothing.
-fn own_address(listening: SocketAddr) -> Option<IpAddr> {
-    let far = match listening.ip() {
-        IpAddr::V4(_) => "192.0.2.1:9",
-        IpAddr::V6(_) => "[2001:db8::1]:9",
-    };
-    let socket = UdpSocket::bind(SocketAddr::new(listening.ip(), 0)).ok()?;
-    socket.connect(far).ok()?;
-    let ip = socket.local_addr().ok()?.ip();
-    (!ip.is_unspecified()).then_some(ip)
 }
 
 #[cfg(test)]
