@@ -92,7 +92,8 @@ fn is_other_action(action: &str) -> bool {
 }
 
 fn is_other_resource(arn: &str) -> bool {
-    arn.starts_with("arn:") && arn.split(':').nth(2).is_some_and(is_other_service)
+    let parts: Vec<&str> = arn.splitn(6, ':').collect();
+    matches!(parts[..], ["arn", _, service, _, _, _] if is_other_service(service))
 }
 
 /// A wildcard could match S3. MinIO's `admin:` is not ignored either, because its Deny would be lost.

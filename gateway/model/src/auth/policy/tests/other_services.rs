@@ -63,6 +63,7 @@ fn mistakes_next_to_other_services_are_still_rejected() {
         "{'Effect':'Deny','Action':'GetObject','Resource':'*'}",
         "{'Effect':'Deny','Action':'admin:*','Resource':'*'}",
         "{'Effect':'Deny','Action':'s3:*','Resource':'arn:aws:s3:photos'}",
+        "{'Effect':'Deny','Action':'s3:*','Resource':'arn:aws:photos'}",
         "{'Effect':'Deny','Action':'s3:*','Action':'kms:*','Resource':'*'}",
     ] {
         assert!(parse(&format!("{KMS},{mistake}")).is_err(), "{mistake}");
