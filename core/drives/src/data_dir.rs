@@ -14,7 +14,7 @@ use futures::future::join_all;
 use minikv_base::env::clock;
 use minikv_base::ids::{DriveId, NodeId};
 use minikv_proto::control::DataDirSpace;
-use minikv_storage::drive::Drive;
+use minikv_storage::drive::{Drive, DriveHealth};
 use minikv_storage::log::{LogSpace, Stream};
 use minikv_storage::mirror::LegState;
 
@@ -35,6 +35,12 @@ fn needed_for_writes(space: &LogSpace) -> u64 {
     } else {
         0
     }
+}
+
+/// Whether a data directory with this much free space has a limit of its own, although it is in the drive's
+/// pool. Only datasets and subvolumes can, and their device numbers differ from the pool's.
+fn has_lower_quota(free: u64, drive: &DriveHealth, pool: u64) -> bool {
+    drive.device != pool && free < drive.free / 2
 }
 
 /// The free space that fragments must leave. Packed data returns its space only after a checkpoint,
@@ -174,8 +180,12 @@ impl DriveNode {
         let is_shared = |(_, drive): &&LocalDrive| pools.contains(&drive.backing().pool);
         let drives: Vec<u64> = local.iter().filter(is_shared).map(|(id, _)| id.0).collect();
         let copies = self.options.mirror.as_ref().map_or(1, |_| holders.len());
+        let has_own_quota = self.options.mirror.is_none()
+            && holders.iter().all(|(_, drive)| {
+                has_lower_quota(space.free, &drive.health(), drive.backing().pool)
+            });
         // Otherwise a pack takes as much from these file systems as it frees there.
-        let frees_space = drives.len() < data_fragments * copies;
+        let frees_space = drives.len() < data_fragments * copies || has_own_quota;
         let crowded = frees_space && contents.is_crowded(space) && self.has_pack_commands();
         let returning = contents.loose + if crowded { space.soft_mark } else { 0 };
         let longest_run = self.reclaim.lock().longest_run();
@@ -254,6 +264,18 @@ impl DriveNode {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dataset_with_much_less_space_than_its_pool_has_a_quota() {
+        let drive = DriveHealth {
+            device: 7,
+            free: 1000,
+            ..DriveHealth::default()
+        };
+        assert!(has_lower_quota(100, &drive, 99));
+        assert!(!has_lower_quota(900, &drive, 99));
+        assert!(!has_lower_quota(100, &drive, 7), "one file system");
+    }
 
     #[test]
     fn packing_leaves_space_for_a_checkpoint() {
