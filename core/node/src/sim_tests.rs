@@ -601,7 +601,7 @@ fn recovery_scans_a_bounded_part_of_the_blob_stream() {
         let mut options = options();
         options.limits.chunk_bytes = 128 << 10;
         options.limits.checkpoint_entries = 5000;
-        options.limits.checkpoint_log_bytes = 256 << 10;
+        options.limits.checkpoint_log_bytes = 128 << 10;
         options.limits.abandon_after = Duration::from_secs(600);
         options.limits.compact_every = Duration::from_secs(3600);
         let node = Node::start(disk.env(), options.clone()).await.unwrap();

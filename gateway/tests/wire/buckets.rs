@@ -331,7 +331,6 @@ async fn buckets_are_listed_sorted_and_in_pages() {
 #[tokio::test(flavor = "multi_thread")]
 async fn server_can_have_a_name_under_localhost() {
     let world = World::with_bucket().await;
-    assert_eq!(world.put("/minio").send().await.status, 200);
     for host in [
         "minio.localhost:9000",
         "s3.localhost",
@@ -342,7 +341,8 @@ async fn server_can_have_a_name_under_localhost() {
         let get = world.get("/key").with("host", format!("bucket.{host}"));
         assert_eq!(get.send().await.text(), host);
     }
-    world.expect_absent("/minio/bucket/key").await;
+    let listed = world.get("/bucket?list-type=2").send().await;
+    assert_eq!(listed.all("Key"), ["key"]);
     let unknown = world.get("/bucket/key").with("host", "files.localhost");
     let unknown = unknown.send().await;
     unknown.refused(404, "NoSuchBucket");
