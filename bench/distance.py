@@ -181,8 +181,9 @@ def flushes(lab: Lab, store: Store) -> Figures:
     (client,) = store.start(nodes=1, disk=disk)
     client.fill("earlier", 2, size, threads=1)
     # As in the test. How many fsyncs share a flush depends on how long it takes.
+    # Eight PUTs include one checkpoint of the location index.
     disk.slow(flush_ms=20)
-    return [statistics.mean(flushes_of_put(client, disk, f"k{number}", size)[0] for number in range(4))]
+    return [statistics.mean(flushes_of_put(client, disk, f"k{number}", size)[0] for number in range(8))]
 
 
 @measurement(*(f"Single node: upload from 100 ms away, memory budget of {budget} (MB/s)" for budget in ("512 MiB", "2 GiB")), stores=ONLY_MINIKV)

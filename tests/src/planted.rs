@@ -139,7 +139,7 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/node/src/cluster/leader_balance.rs", "checks >= MIN_CHECKS", "false"),
     bug("quiet-leader-ignores-quorum", "a leader stays quiet although its quorum has returned", Integration("members::consensus::leader_resumes_as_soon_as_its_quorum_returns"))
         .edit("core/cluster/src/raft/quorum_return.rs", "raft.quorum_responds(group).await", "false"),
-    bug("deferred-frame-not-fsynced", "a frame is acknowledged before its deferred fsync", Unit("node", "put_round_tests::frames_without_other_replicas_share_fsyncs_and_are_durable_before_the_claim"))
+    bug("deferred-frame-not-fsynced", "a frame is acknowledged before its deferred fsync", Unit("storage", "log::tests::writing::deferred_frame_waits_for_an_fsync_only_if_the_policy_requires_one"))
         .edit("core/storage/src/log/writer.rs", "if «self.unsynced_since.is_some()»\n                        && self.shared.options.fsync", "false"),
     bug("stale-purge-point-required", "a replica must reach the purge point of an earlier replica", Integration("members::rejoining::member_that_rejoined_starts_although_its_log_lost_the_removal"))
         .edit("core/node/src/storage.rs", "self.log.group_damage(id).tail_lost && Some(purged.index) <= joined_at", "false"),

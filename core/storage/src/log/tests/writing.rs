@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use minikv_base::env::{clock, task};
 use minikv_sim::{self as sim, Fault, OpKind, PowerCut, SimDisk};
 
@@ -40,6 +41,28 @@ fn acknowledged_writes_survive_a_power_cut() {
             log.read(seen.place, &seen.item).await.unwrap();
         }
     });
+}
+
+#[test]
+fn deferred_frame_waits_for_an_fsync_only_if_the_policy_requires_one() {
+    for fsync in [FsyncPolicy::Always, FsyncPolicy::Never] {
+        let (disk, is_durable) = (disk(1), fsync == FsyncPolicy::Always);
+        sim::run(1, async {
+            let options = LogOptions { fsync, ..small() };
+            let opened = open_with(&disk, options, CompleteUpTo::default()).await;
+            let log = opened.unwrap().log;
+            let before = disk.op_count();
+            let mut written = Box::pin(log.append_frame_deferred(frame(0, 5000), Box::new(())));
+            let early = clock::timeout(Duration::from_millis(500), &mut written).await;
+            assert_eq!(early.is_err(), is_durable);
+            log.request_frame_sync();
+            clock::sleep(Duration::from_millis(50)).await;
+            let written = early.ok().or_else(|| written.now_or_never());
+            written.unwrap().unwrap();
+            let mut since = disk.history().into_iter().filter(|op| op.number >= before);
+            assert_eq!(since.any(|op| op.kind == OpKind::Sync), is_durable);
+        });
+    }
 }
 
 /// Hundreds of callers share a few fsyncs.
