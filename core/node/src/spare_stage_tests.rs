@@ -171,9 +171,10 @@ fn stage_is_not_replaced_while_that_would_delay_its_claim() {
         let nodes = Nodes::start(6, 3, |_| {}, |options| options.data_groups = 1).await;
         let kv = nodes.node(2).kv();
         let bucket = make_bucket(&kv, "b").await;
+        clock::sleep(15 * SECOND).await;
         upload(&kv, &bucket, 0).await;
         nodes.set_delay(&[1, 2, 3], SECOND / 50);
-        clock::sleep(15 * SECOND).await;
+        clock::sleep(20 * SECOND).await;
         for key in 1..4 {
             let writer = open(&kv, &bucket, key, &Conditions::default()).await;
             let before = open_stages(&nodes);
