@@ -52,10 +52,11 @@ use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};
 /// A target: its name, which is also its corpus, and its function.
 pub type Target = (&'static str, fn(&[u8]));
 
-pub const TARGETS: [Target; 28] = [
+pub const TARGETS: [Target; 29] = [
     ("access_policy", access_policy),
     ("answers", answers),
     ("aws_chunked", aws_chunked),
+    ("backup_encryption", backup_encryption),
     ("checksums", checksums),
     ("compressed", compressed),
     ("conditions", conditions),
@@ -1046,4 +1047,39 @@ pub fn fragment_trailer(data: &[u8]) {
             }
         }
     }
+}
+
+/// The key file of an encrypted backup, as a whole file and as its body, and the blocks of its other
+/// files.
+pub fn backup_encryption(data: &[u8]) {
+    use minikv_model::object::encryption::backup::{BackupKey, KeyFile, WHOLE_FILE, stored_range};
+    use sha2::{Digest, Sha256};
+    let checksum = <[u8; 32]>::from(Sha256::digest(data));
+    let framed = [data, &checksum[..]].concat();
+    for file in [data, &framed[..]] {
+        if let Ok(parsed) = KeyFile::parse(file) {
+            assert_eq!(parsed.encode(), file);
+        }
+    }
+    let key = BackupKey::generate(|bytes| bytes.fill(7));
+    let forged = key.decrypt("file", &WHOLE_FILE, data.to_vec());
+    assert!(forged.whole().is_none() && forged.part(0..1).is_none());
+
+    // The checksum chooses a length of up to three blocks, a range and a byte to damage.
+    let number = |at: usize| 3 * usize::from(u16::from_be_bytes([checksum[at], checksum[at + 1]]));
+    let mut plain = data.to_vec();
+    plain.resize(number(0), 0);
+    let start = number(2) % (plain.len() + 1);
+    let end = start + number(4);
+    let range = start as u64..end as u64;
+    let (stored, blocks) = (
+        key.encrypt("file", &checksum, plain.clone()),
+        stored_range(&range),
+    );
+    let mut read = stored[blocks.start as usize..stored.len().min(blocks.end as usize)].to_vec();
+    let found = key.decrypt("file", &range, read.clone()).whole().unwrap();
+    assert!(found[..] == plain[start..end.min(plain.len())]);
+    let at = number(6) % read.len();
+    read[at] ^= 1;
+    assert!(key.decrypt("file", &range, read).whole().is_none());
 }

@@ -16,6 +16,7 @@
 //!
 //! Elsewhere: the key ring file (`serve/keyring`), headers (`s3/encryption`).
 
+pub mod backup;
 pub mod keys;
 pub mod pieces;
 pub mod ring;

@@ -46,7 +46,7 @@ pub fn plain_len(sealed: u64) -> u64 {
     sealed.saturating_sub(TAG * sealed.div_ceil(PIECE + TAG).max(1))
 }
 
-fn nonce(number: u64, last: bool) -> Nonce {
+pub(super) fn nonce(number: u64, last: bool) -> Nonce {
     let mut nonce = [0; 12];
     nonce[3..11].copy_from_slice(&number.to_be_bytes());
     nonce[11] = u8::from(last);
