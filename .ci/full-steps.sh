@@ -104,6 +104,9 @@ step_rolling_upgrade_c91887e() { rolling_upgrade c91887e --predates-standbys; }
 step rolling-upgrade-7d2d317 full 30 build-7d2d317
 step_rolling_upgrade_7d2d317() { rolling_upgrade 7d2d317; }
 
+step encrypted-backup-7d2d317 full 1 build-7d2d317
+step_encrypted_backup_7d2d317() { tests/released/encrypted-backup.sh "$minikv" "$CARGO_TARGET_DIR/7d2d317/release/minikv"; }
+
 step snapshots-in-backups full 5 build-c91887e
 step_snapshots_in_backups() { with_clients python compat-tests/storage/snapshots_in_backups.py "$minikv" "$CARGO_TARGET_DIR/c91887e/release/minikv"; }
 

@@ -110,6 +110,7 @@ step released-data foreground 2 release
 step_released_data() {
   with_clients tests/released/check.sh "$minikv"
   with_clients tests/released/backups.sh "$minikv"
+  tests/released/encrypted-backup.sh "$minikv"
 }
 
 step containers foreground 3 release

@@ -201,6 +201,7 @@ def imports_and_backups(node: Machine, other: Machine, *_: Machine) -> None:
     node.follow("guides/import.md", "--dry-run")
     node.follow("guides/from-minio.md", "MINIKV_FROM_ACCESS_KEY")
     node.follow("operations/backup.md", "--verify", "s3://vault")
+    expect("changed the password", node.follow("operations/backup.md", ">backup.password", "--new-password-file"))
     node.run("minikv delete vault/a")
     node.values["photos/a.txt"] = "vault/a"
     node.follow("operations/backup.md", "--s3-addr")

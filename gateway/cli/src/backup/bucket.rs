@@ -30,6 +30,9 @@ const SECRET_KEY: &str = "MINIKV_BACKUP_SECRET_KEY";
 #[derive(Args, Debug)]
 #[command(next_help_heading = "For s3://")]
 pub struct BackupBucketArgs {
+    /// File with the password of an encrypted destination. The first backup with a password encrypts a new destination [env: MINIKV_BACKUP_PASSWORD_FILE, MINIKV_BACKUP_PASSWORD]
+    #[arg(long, value_name = "FILE", help_heading = "Encryption")]
+    pub(super) password_file: Option<PathBuf>,
     /// Endpoint of the S3 store that holds the backups [env: MINIKV_BACKUP_ENDPOINT]
     #[arg(long, value_name = "URL")]
     store_endpoint: Option<String>,

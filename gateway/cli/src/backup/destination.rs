@@ -2,6 +2,8 @@
 //!
 //! Always true: a file is written atomically, and is durable when `write` returns. In a directory,
 //! only its owner can read it, and only `create` makes the destination itself.
+//!
+//! Elsewhere: `BackupDestination`, through which commands use this storage (`encryption`).
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -18,6 +20,7 @@ use minikv_server::atomic_file;
 use minikv_server::mounts::require_mounted;
 
 use super::bucket::{BackupBucket, BackupBucketArgs};
+pub use super::encryption::BackupDestination;
 use super::manifest::FINISHED;
 use crate::connection::ServerConnection;
 use crate::exit::{Exit, Failure};
@@ -31,16 +34,16 @@ const DAMAGED: &str = "BackupDamaged";
 /// Paths within the destination, and their lengths.
 pub type Files = BTreeMap<String, u64>;
 
-pub enum BackupDestination {
+pub enum BackupStorage {
     Dir(PathBuf),
     Bucket(Box<BackupBucket>),
 }
 
-impl std::fmt::Display for BackupDestination {
+impl std::fmt::Display for BackupStorage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            BackupDestination::Dir(dir) => dir.display().fmt(f),
-            BackupDestination::Bucket(bucket) => {
+            BackupStorage::Dir(dir) => dir.display().fmt(f),
+            BackupStorage::Bucket(bucket) => {
                 write!(f, "s3://{}/{}", bucket.name, bucket.prefix)
             }
         }
@@ -62,20 +65,20 @@ pub fn is_damage(failure: &Failure) -> bool {
     failure.code.as_deref() == Some(DAMAGED)
 }
 
-impl BackupDestination {
+impl BackupStorage {
     pub fn find(
         text: &str,
         args: &BackupBucketArgs,
         environment: &Environment,
-    ) -> Result<BackupDestination, Failure> {
+    ) -> Result<BackupStorage, Failure> {
         match text.split_once("://") {
             None if !text.is_empty() => {
                 let dir = home::expand("the backup destination", Path::new(text), environment)?;
-                Ok(BackupDestination::Dir(dir))
+                Ok(BackupStorage::Dir(dir))
             }
             Some((scheme, path)) if scheme.eq_ignore_ascii_case("s3") => {
                 let bucket = BackupBucket::find(path, args, environment)?;
-                Ok(BackupDestination::Bucket(Box::new(bucket)))
+                Ok(BackupStorage::Bucket(Box::new(bucket)))
             }
             _ => {
                 let what = format!("`{text}` is neither a directory nor s3://BUCKET/PREFIX");
@@ -88,11 +91,11 @@ impl BackupDestination {
     /// endpoint.
     pub fn is_in(&self, server: &ServerConnection) -> bool {
         match self {
-            BackupDestination::Dir(dir) => {
+            BackupStorage::Dir(dir) => {
                 let [dir, data] = [dir, &server.data_dir].map(std::path::absolute);
                 dir.is_ok_and(|dir| data.is_ok_and(|data| dir.starts_with(data)))
             }
-            BackupDestination::Bucket(bucket) => bucket.endpoint == server.s3,
+            BackupStorage::Bucket(bucket) => bucket.endpoint == server.s3,
         }
     }
 
@@ -100,11 +103,11 @@ impl BackupDestination {
     /// while the disk is missing.
     pub fn label(&self) -> String {
         visible(&match self {
-            BackupDestination::Dir(dir) => {
+            BackupStorage::Dir(dir) => {
                 let path = std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
                 path.components().as_path().display().to_string()
             }
-            BackupDestination::Bucket(bucket) => {
+            BackupStorage::Bucket(bucket) => {
                 format!("{}/{}/{}", bucket.endpoint, bucket.name, bucket.prefix)
             }
         })
@@ -112,8 +115,8 @@ impl BackupDestination {
 
     pub async fn create(&self) -> Result<(), Failure> {
         match self {
-            BackupDestination::Bucket(_) => Ok(()),
-            BackupDestination::Dir(dir) => {
+            BackupStorage::Bucket(_) => Ok(()),
+            BackupStorage::Dir(dir) => {
                 on_file("create", dir.clone(), require_mounted).await?;
                 on_file("create", dir.join(FINISHED), make_dir).await
             }
@@ -122,8 +125,8 @@ impl BackupDestination {
 
     pub async fn write(&self, file: &str, bytes: Bytes) -> Result<(), Failure> {
         match self {
-            BackupDestination::Bucket(bucket) => bucket.write(file, bytes).await,
-            BackupDestination::Dir(dir) => {
+            BackupStorage::Bucket(bucket) => bucket.write(file, bytes).await,
+            BackupStorage::Dir(dir) => {
                 let marker = dir.join(FINISHED);
                 on_file("write", dir.join(file), move |at| write(&marker, at, bytes)).await
             }
@@ -133,8 +136,8 @@ impl BackupDestination {
     /// Returns fewer bytes if the file ends before the range does.
     pub async fn read(&self, file: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
         let read = match self {
-            BackupDestination::Bucket(bucket) => bucket.read(file, range).await,
-            BackupDestination::Dir(dir) => {
+            BackupStorage::Bucket(bucket) => bucket.read(file, range).await,
+            BackupStorage::Dir(dir) => {
                 on_file("read", dir.join(file), move |at| read(at, range)).await
             }
         };
@@ -147,17 +150,18 @@ impl BackupDestination {
 
     pub async fn delete(&self, file: &str) -> Result<(), Failure> {
         match self {
-            BackupDestination::Bucket(bucket) => bucket.delete(file).await,
-            BackupDestination::Dir(dir) => on_file("delete", dir.join(file), delete).await,
+            BackupStorage::Bucket(bucket) => bucket.delete(file).await,
+            BackupStorage::Dir(dir) => on_file("delete", dir.join(file), delete).await,
         }
     }
 
     /// All files below a folder.
-    pub async fn list(&self, folder: &'static str) -> Result<Files, Failure> {
+    pub async fn list(&self, folder: &str) -> Result<Files, Failure> {
         match self {
-            BackupDestination::Bucket(bucket) => bucket.list(folder).await,
-            BackupDestination::Dir(dir) => {
-                on_file("list", dir.join(folder), move |at| list(at, folder)).await
+            BackupStorage::Bucket(bucket) => bucket.list(folder).await,
+            BackupStorage::Dir(dir) => {
+                let name = folder.to_owned();
+                on_file("list", dir.join(folder), move |at| list(at, &name)).await
             }
         }
     }

@@ -13,7 +13,7 @@ use indicatif::BinaryBytes;
 use minikv_admin::http::backup_record::{BackupEvent, BackupReport, DestinationRecord};
 use minikv_base::env::clock;
 
-use super::destination::{BackupDestination, is_damage, parent};
+use super::destination::{BackupDestination, BackupStorage, is_damage, parent};
 use super::manifest::{self, FINISHED, Manifest};
 use super::take::{self, FinishedBackup};
 use super::{BackupArgs, history, location, prune, verify};
@@ -64,6 +64,7 @@ impl<'a> BackupJob<'a> {
             self.report(None, BackupEvent::Scheduled { every_seconds })
                 .await;
         }
+        self.place.prepare(self.output).await?;
         let is_new = self.check_destination(&server, has_record).await?;
         let mut taken = self.take(&server, self.args.full, is_new).await?;
         let mut verified = false;
@@ -153,7 +154,7 @@ impl<'a> BackupJob<'a> {
             }
             doubt = Some(format!("its last backup, {}, is missing", last.name));
         }
-        if let BackupDestination::Dir(dir) = place {
+        if let BackupStorage::Dir(dir) = place.storage() {
             // Without a record, a new directory cannot be told from one that has vanished.
             let required = if has_record {
                 parent(dir)

@@ -14,11 +14,14 @@
 
 mod bucket;
 mod destination;
+mod encryption;
 pub(crate) mod history;
 mod job;
+mod key_files;
 mod location;
 mod manifest;
 mod page;
+mod password;
 mod prune;
 pub mod restore;
 mod schedule;
@@ -28,6 +31,7 @@ mod take;
 mod verify;
 
 use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -35,9 +39,10 @@ use indicatif::BinaryBytes;
 use minikv_model::config::Environment;
 
 use self::bucket::BackupBucketArgs;
-use self::destination::BackupDestination;
+use self::destination::{BackupDestination, BackupStorage};
 use self::job::BackupJob;
 use self::manifest::{FINISHED, Manifest};
+use self::password::BackupPassword;
 use super::access_key::seconds;
 use super::connection::ConnectionArgs;
 use super::exit::Failure;
@@ -45,12 +50,13 @@ use super::output::Output;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A backup is a point-in-time copy of the whole store or cluster: objects, versions, buckets, users, quotas and keys. It contains all of the store's secrets. The server stays online during the backup. Only data that the destination does not have yet is copied, including after an interruption.
+A backup is a point-in-time copy of the whole store or cluster: objects, versions, buckets, users, quotas and keys. It contains all of the store's secrets, and is encrypted only with --password-file. The server stays online during the backup. Only data that the destination does not have yet is copied, including after an interruption.
 
 Examples:
   minikv backup /mnt/backup --keep 30
   minikv backup /mnt/backup --every 6h --keep 28
   minikv backup s3://vault/minikv --store-endpoint https://s3.example.org --store-profile vault
+  minikv backup /mnt/offsite --password-file backup.password
   minikv backup /mnt/backup --list
   # Check every byte of the latest backup
   minikv backup /mnt/backup --verify")]
@@ -84,6 +90,9 @@ pub struct BackupArgs {
     /// Backup to verify; defaults to the latest
     #[arg(long, value_name = "NAME", requires = "verify")]
     name: Option<String>,
+    /// Change the destination's password to the one in this file instead of creating a backup
+    #[arg(long, value_name = "FILE", help_heading = "Encryption", conflicts_with_all = ["list", "verify", "name", "forget", "every", "once", "verify_every", "keep", "full"])]
+    new_password_file: Option<PathBuf>,
     #[command(flatten)]
     bucket: BackupBucketArgs,
     #[command(flatten)]
@@ -103,14 +112,21 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
         return history::forget(&args.target.connection()?, label, output).await;
     }
     let place = find()?;
-    if let BackupDestination::Dir(dir) = &place {
+    if let BackupStorage::Dir(dir) = place.storage() {
         crate::drive_list::one_directory("the backup destination", dir)?;
+    }
+    if let Some(file) = &args.new_password_file {
+        let new = BackupPassword::from_file(file, &Environment::of_process())?;
+        Box::pin(place.change_password(&new)).await?;
+        let json = || serde_json::json!({ "password_changed": place.label() });
+        return output.answer(|| format!("changed the password of {place}"), json);
     }
     if args.list {
         return list(&place, output).await;
     }
     let mut job = BackupJob::new(&args, &place, output);
     if args.verify {
+        place.warn_about_key_copies(output).await?;
         let backup = Manifest::chosen(&place, args.name.as_deref()).await?;
         job.verify(&backup).await?;
         let (name, size) = (&backup.name, BinaryBytes(backup.bytes()));

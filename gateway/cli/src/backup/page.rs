@@ -13,6 +13,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::destination::{BackupDestination, damaged, is_damage};
+use super::encryption::not_authentic;
 use super::manifest::{PageFile, decompress, is_data};
 use crate::exit::Failure;
 
@@ -89,7 +90,7 @@ async fn unpack(
     let start = items.iter().map(|item| item.offset).min().unwrap_or(0);
     let end = items.iter().map(end_of).max().unwrap_or(0);
     let mut unpacked = Unpacked::default();
-    let bytes = match place.read(file, Some(start.into()..end)).await {
+    let bytes = match place.read_parts(file, Some(start.into()..end)).await {
         Err(failure) if is_damage(&failure) => {
             unpacked.damage = Some(failure);
             return Ok(unpacked);
@@ -98,13 +99,14 @@ async fn unpack(
     };
     for item in items {
         let at = (item.offset - start) as usize;
-        let found = bytes.get(at..at + item.len as usize);
+        let found = bytes.part(at..at + item.len as usize);
         match found.filter(|found| crc64(found) == item.crc64) {
-            Some(found) => unpacked
-                .items
-                .push((item.name.clone(), bytes.slice_ref(found))),
+            Some(found) => unpacked.items.push((item.name.clone(), found)),
             None => unpacked.damage = Some(damaged(file, "does not match its checksums")),
         }
+    }
+    if bytes.whole().is_none() {
+        unpacked.damage = Some(not_authentic(&place.stored_name(file)));
     }
     Ok(unpacked)
 }

@@ -71,6 +71,7 @@ pub async fn run(
         let file = manifest::file(FINISHED, &name);
         if let Some(reason) = reason_to_keep(&stores, at) {
             let what = format!("backup {name} was kept, because {reason}");
+            let file = place.stored_name(&file);
             output.hint(
                 &what,
                 &format!("delete {file} in {place} once you no longer need it"),

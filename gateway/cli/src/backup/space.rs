@@ -17,6 +17,7 @@ use minikv_state::keys::just_after;
 use prost::Message;
 
 use super::destination::is_damage;
+use super::encryption::join;
 use super::manifest::{PageFile, compress};
 use super::page;
 use super::take::{EarlierBackups, RunningBackup};
@@ -176,7 +177,7 @@ impl<'a> Space<'a> {
             }
             if !buffers.is_empty() {
                 // Take the buffers, so that only one copy of the pack is in memory during the write.
-                let bytes = std::mem::take(&mut buffers).concat();
+                let bytes = join(std::mem::take(&mut buffers));
                 let file = self.taking.write("pack", bytes.into()).await?;
                 let len = offset.into();
                 let pack = Rc::new(Pack { file, len });
