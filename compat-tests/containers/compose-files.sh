@@ -39,6 +39,16 @@ stop
 say "compose.backup.yaml: backups continue after the server restarts"
 down
 
+project sealed compose.yaml compose.backup.yaml
+export BACKUP_DIR=$PWD/sealed BACKUP_PASSWORD_FILE=$PWD/password
+install -d -o 65532 -g 65532 sealed
+install -o 65532 -m 400 <(echo "a password") password
+up
+has_encrypted_backup() { compgen -G 'sealed/minikv-encrypted/backups/*.zst' >/dev/null; }
+soon has_encrypted_backup
+say "compose.backup.yaml: BACKUP_PASSWORD_FILE encrypts the backups"
+down
+
 project one compose.yaml
 started=$(now)
 up

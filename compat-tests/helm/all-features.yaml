@@ -21,7 +21,7 @@ metrics: { serviceMonitor: true }
 nodeSelector: { disk: ssd }
 tolerations: [{ key: storage, operator: Exists }]
 podAnnotations: { a: b }
-backup: { enabled: true, s3: { url: "s3://vault/minikv", endpoint: "https://s3.example.org", existingSecret: offsite, caSecret: offsite-ca } }
+backup: { enabled: true, passwordSecret: sealed, s3: { url: "s3://vault/minikv", endpoint: "https://s3.example.org", existingSecret: offsite, caSecret: offsite-ca } }
 kms: { existingSecret: vault, caSecret: vault-ca, serviceAccount: minikv }
 affinity: { nodeAffinity: { preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 1, preference: {} }] } }
 topologySpreadConstraints: [{ maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: DoNotSchedule }]

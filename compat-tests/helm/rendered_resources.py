@@ -116,6 +116,8 @@ def backup_is_private_and_is_no_node(job: Resource, resources: list[Resource]) -
     address = "https://store-minikv.objects.svc" if has_tls else "http://127.0.0.1"
     assert f"--http-endpoint={address}:9001" in pod["spec"]["containers"][0]["args"], "the server would reject the backup"
     assert ("initContainers" in pod["spec"]) == pod["spec"]["automountServiceAccountToken"] != has_tls, "exactly a job without TLS needs a tunnel"
+    has_password = any(volume["name"] == "password" for volume in pod["spec"]["volumes"])
+    assert ("--password-file=/password/password" in pod["spec"]["containers"][0]["args"]) == has_password, "the password is unused or not mounted"
     for service in (one for one in resources if one["kind"] == "Service"):
         assert not service["spec"]["selector"].items() <= pod["metadata"]["labels"].items(), "a service selects the backup's pod"
 

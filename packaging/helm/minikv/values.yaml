@@ -50,6 +50,8 @@ backup:
   every: 6h
   keep: 28
   verifyEvery: 7d
+  # A Secret whose entry `password` encrypts a new destination. Keep a copy of it outside the cluster.
+  passwordSecret: ""
   # The destination is `s3`, an existing claim, or else a new claim that outlives the release. Choose storage that does not fail with
   # the store's. A new claim may be Pending until the first backup, which blocks `helm --wait`.
   existingClaim: ""

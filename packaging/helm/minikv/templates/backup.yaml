@@ -70,6 +70,9 @@ spec:
                 {{- if $s3.caSecret }}
                 - --store-ca-cert=/store-ca/ca.crt
                 {{- end }}
+                {{- if $backup.passwordSecret }}
+                - --password-file=/password/password
+                {{- end }}
               env: {{- include "minikv.rootEnvironment" . | nindent 16 }}
               {{- if $s3.url }}
               envFrom:
@@ -88,6 +91,10 @@ spec:
               {{- $mounts = append $mounts (dict "name" $volume "mountPath" (print "/" $volume) "readOnly" true) }}
               {{- $volumes = append $volumes (dict "name" $volume "secret" (dict "secretName" $secret "items" (list (dict "key" "ca.crt" "path" "ca.crt")))) }}
               {{- end }}
+              {{- end }}
+              {{- with $backup.passwordSecret }}
+              {{- $mounts = append $mounts (dict "name" "password" "mountPath" "/password" "readOnly" true) }}
+              {{- $volumes = append $volumes (dict "name" "password" "secret" (dict "secretName" . "items" (list (dict "key" "password" "path" "password")))) }}
               {{- end }}
               volumeMounts: {{ toJson $mounts }}
           volumes: {{ toJson $volumes }}
