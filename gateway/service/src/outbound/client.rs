@@ -380,6 +380,12 @@ pub(crate) async fn connect_tcp(url: &TargetUrl, is_guarded: bool) -> Result<Tcp
         // Disable Nagle's algorithm so that a small request does not wait for the previous one
         // to be acknowledged.
         stream.set_nodelay(true).map_err(failed)?;
+        // The kernel would otherwise accept 4 MiB at once. While a slow link carries them, the upload
+        // would seem to have stalled. Data in flight is not limited.
+        #[cfg(target_os = "linux")]
+        if let Err(cause) = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(256 << 10) {
+            tracing::debug!(%cause, "cannot limit the unsent data of a connection");
+        }
         Ok(stream)
     };
     let mut failed = None;

@@ -39,7 +39,7 @@ pub struct Bandwidth {
 }
 
 impl TenantBandwidth {
-    pub(super) fn set(&self, bytes_per_second: u64) {
+    pub fn set(&self, bytes_per_second: u64) {
         for direction in [&self.upload, &self.download] {
             let mut until = direction.until.lock();
             if direction
@@ -102,7 +102,7 @@ impl Bandwidth {
     }
 
     /// Waits as long as a transfer of `len` bytes would take.
-    pub(super) async fn wait_for(&self, mut len: usize) {
+    pub async fn wait_for(&self, mut len: usize) {
         while len > 0 {
             len -= self.next_piece(len).await;
         }
