@@ -4,7 +4,9 @@ use clap::Args;
 use http::Method;
 use minikv_admin::http::rate_limits::{AllRateLimits, TenantRateLimits};
 use minikv_model::auth::canonical::encode;
+use minikv_model::config::Environment;
 use minikv_model::config::size::parse_size;
+use minikv_service::tenancy::rates::RateChange;
 
 use super::client::ClientCall;
 use super::cluster::ask;
@@ -24,8 +26,26 @@ pub struct RateArgs {
     bandwidth: Option<u64>,
 }
 
-fn parse_rate(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
     parse_size(text.strip_suffix("/s").unwrap_or(text)).map_err(|error| error.to_string())
+}
+
+/// The bytes per second that `--bandwidth` or its variable allows a transfer. 0 means no limit.
+pub(crate) fn transfer_limit(flag: Option<u64>, environment: &Environment) -> Result<u64, Failure> {
+    const VARIABLE: &str = "MINIKV_BANDWIDTH";
+    let rate = match (flag, environment.get(VARIABLE)) {
+        (None, Some(text)) => parse_rate(text)
+            .map_err(|why| Failure::new(Exit::Usage, format!("{VARIABLE}: {why}")))?,
+        _ => flag.unwrap_or(0),
+    };
+    let change = RateChange {
+        requests_per_second: None,
+        bytes_per_second: Some(rate),
+    };
+    match change.apply(Default::default()) {
+        Ok(_) => Ok(rate),
+        Err(too_low) => Err(Failure::new(Exit::Usage, too_low.to_string())),
+    }
 }
 
 impl RateArgs {

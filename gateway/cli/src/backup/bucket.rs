@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -15,10 +16,12 @@ use md5::{Digest, Md5};
 use minikv_model::config::Environment;
 use minikv_model::config::Secret;
 
-use super::destination::{Files, MAX_FILE_BYTES};
-use crate::client::body::CallBody;
+use super::destination::{Files, as_damage};
+use super::transfer::BucketConnection;
+use super::unreadable::is_refusal;
+use super::versions::FileVersions;
+use crate::client::ClientCall;
 use crate::client::endpoint::Endpoint;
-use crate::client::{CliClient, ClientCall, Side};
 use crate::connection::{ClientCredentials, ServerConnection};
 use crate::exit::{Exit, Failure};
 use crate::profile::Profile;
@@ -27,7 +30,7 @@ const ENDPOINT: &str = "MINIKV_BACKUP_ENDPOINT";
 const ACCESS_KEY: &str = "MINIKV_BACKUP_ACCESS_KEY";
 const SECRET_KEY: &str = "MINIKV_BACKUP_SECRET_KEY";
 
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "For s3://")]
 pub struct BackupBucketArgs {
     /// File with the password of an encrypted destination. The first backup with a password encrypts a new destination [env: MINIKV_BACKUP_PASSWORD_FILE, MINIKV_BACKUP_PASSWORD]
@@ -77,7 +80,8 @@ impl BackupBucketArgs {
 }
 
 pub struct BackupBucket {
-    client: CliClient,
+    pub connection: BucketConnection,
+    pub versions: FileVersions,
     pub endpoint: Endpoint,
     pub name: String,
     /// Empty, or ends with a slash.
@@ -99,13 +103,23 @@ impl BackupBucket {
             return Err(Failure::new(Exit::Usage, what).fix(fix));
         };
         let endpoint: Endpoint = endpoint.parse()?;
-        let (keys, region) = args.keys(environment)?;
-        let region = args.store_region.clone().or(region);
-        let ca_cert = args.store_ca_cert.as_deref();
-        let target = ServerConnection::other(endpoint.clone(), keys, region, ca_cert, environment);
+        let (address, args, environment) = (endpoint.clone(), args.clone(), environment.clone());
+        let read_keys = move || -> Result<ServerConnection, Failure> {
+            let (keys, region) = args.keys(&environment)?;
+            let region = args.store_region.clone().or(region);
+            let ca_cert = args.store_ca_cert.as_deref();
+            Ok(ServerConnection::other(
+                address.clone(),
+                keys,
+                region,
+                ca_cert,
+                &environment,
+            ))
+        };
         let parts = prefix.split('/').filter(|part| !part.is_empty());
         Ok(BackupBucket {
-            client: CliClient::other(Side::Backups, target)?,
+            connection: BucketConnection::new(Arc::new(read_keys))?,
+            versions: FileVersions::default(),
             endpoint,
             name: name.to_owned(),
             prefix: parts.flat_map(|part| [part, "/"]).collect(),
@@ -121,21 +135,37 @@ impl BackupBucket {
     pub async fn write(&self, file: &str, bytes: Bytes) -> Result<(), Failure> {
         let md5 = BASE64.encode(Md5::digest(&bytes));
         let call = self.call(Method::PUT, file).header("content-md5", md5);
-        let sent = self.client.send(call.content(CallBody::Bytes(bytes), None));
-        sent.await.map(drop)
+        let response = self.connection.upload(call, bytes).await?;
+        self.versions.note_upload(&response);
+        Ok(())
     }
 
     pub async fn read(&self, file: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
-        let mut call = self.call(Method::GET, file);
-        if let Some(Range { start, end }) = range {
-            call = call.header("range", format!("bytes={start}-{}", end.saturating_sub(1)));
+        let call = self.call(Method::GET, file);
+        let read = self.connection.download(call.clone(), range.clone()).await;
+        if !read.as_ref().is_err_and(is_refusal) {
+            return read;
         }
-        self.client.download(call, MAX_FILE_BYTES as usize).await
+        // Only a store that works, and accepts these keys, can show that one file is at fault.
+        let listing = ClientCall::new(Method::GET)
+            .bucket(&self.name)
+            .query("list-type", "2")
+            .query("prefix", &format!("{}{file}", self.prefix));
+        self.connection.send(listing).await?;
+        match self.connection.download(call, range).await {
+            Err(failure) if is_refusal(&failure) => {
+                let what = format!("cannot read {file} of the backup: {}", failure.what);
+                Err(as_damage(Failure::new(failure.exit, what)))
+            }
+            read => read,
+        }
     }
 
     pub async fn delete(&self, file: &str) -> Result<(), Failure> {
-        let sent = self.client.send(self.call(Method::DELETE, file));
-        sent.await.map(drop)
+        let key = format!("{}{file}", self.prefix);
+        self.versions
+            .delete(&self.connection, &self.name, &key)
+            .await
     }
 
     pub async fn list(&self, folder: &str) -> Result<Files, Failure> {
@@ -145,7 +175,7 @@ impl BackupBucket {
             .query("prefix", &format!("{}{folder}/", self.prefix));
         let (mut files, mut call) = (Files::new(), first.clone());
         loop {
-            let page = self.client.send_xml(call).await?;
+            let page = self.connection.send_xml(call).await?;
             files.extend(page.all("Contents").filter_map(|line| {
                 let file = line.text_of("Key").strip_prefix(&self.prefix)?;
                 Some((file.to_owned(), line.text_of("Size").parse().ok()?))

@@ -21,7 +21,9 @@ use minikv_server::mounts::require_mounted;
 
 use super::bucket::{BackupBucket, BackupBucketArgs};
 pub use super::encryption::BackupDestination;
-use super::manifest::FINISHED;
+use super::key_files::plain_name;
+use super::manifest::{FINISHED, is_data};
+use super::unreadable::is_file_error;
 use crate::connection::ServerConnection;
 use crate::exit::{Exit, Failure};
 use crate::output::visible;
@@ -55,12 +57,15 @@ pub fn damaged(file: &str, how: impl std::fmt::Display) -> Failure {
 }
 
 pub fn damage_failure(what: String) -> Failure {
-    let mut failure = Failure::new(Exit::Failure, what);
+    as_damage(Failure::new(Exit::Failure, what))
+}
+
+pub fn as_damage(mut failure: Failure) -> Failure {
     failure.code = Some(DAMAGED.to_owned());
     failure
 }
 
-/// Whether a file is missing or corrupt. Other failures may be transient.
+/// Whether a file is missing, unreadable or corrupt. Other failures may be transient.
 pub fn is_damage(failure: &Failure) -> bool {
     failure.code.as_deref() == Some(DAMAGED)
 }
@@ -155,7 +160,7 @@ impl BackupStorage {
         }
     }
 
-    /// All files below a folder.
+    /// All files below a folder. Data that cannot be opened has length 0, so that no backup reuses it.
     pub async fn list(&self, folder: &str) -> Result<Files, Failure> {
         match self {
             BackupStorage::Bucket(bucket) => bucket.list(folder).await,
@@ -173,8 +178,14 @@ async fn on_file<T: Send + 'static>(
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T, Failure> {
     task::blocking(move || {
-        let cannot = |cause| Failure::io(format!("cannot {verb} {}", path.display()), &cause);
-        work(&path).map_err(cannot)
+        work(&path).map_err(|cause| {
+            let failure = Failure::io(format!("cannot {verb} {}", path.display()), &cause);
+            if verb == "read" && is_file_error(&cause) {
+                as_damage(failure)
+            } else {
+                failure
+            }
+        })
     })
     .await
 }
@@ -244,11 +255,23 @@ fn list(dir: &Path, folder: &str) -> io::Result<Files> {
             continue;
         }
         let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
-        match if_there(entry.metadata())? {
-            Some(found) if found.is_dir() => files.extend(list(&entry.path(), &name)?),
-            Some(found) => _ = files.insert(name, found.len()),
-            None => {}
+        match if_there(list_entry(&entry, &name)) {
+            Ok(found) => files.extend(found.unwrap_or_default()),
+            // It stays in the listing, because it may be a manifest, which pruning must not overlook.
+            Err(cause) if is_file_error(&cause) => _ = files.insert(name, 0),
+            Err(cause) => return Err(cause),
         }
     }
     Ok(files)
+}
+
+fn list_entry(entry: &fs::DirEntry, name: &str) -> io::Result<Files> {
+    let found = entry.metadata()?;
+    if found.is_dir() {
+        return list(&entry.path(), name);
+    }
+    if found.is_file() && is_data(plain_name(name)) {
+        File::open(entry.path())?;
+    }
+    Ok(Files::from([(name.to_owned(), found.len())]))
 }

@@ -3,15 +3,18 @@
 //! Always true:
 //! * a scheduled run writes nothing to a destination that has lost its backups. Other runs only
 //!   warn, because scripts rely on them;
-//! * nothing is pruned after a backup that is known to be incomplete or damaged.
+//! * nothing is pruned after a backup that is known to be incomplete or damaged;
+//! * once damage is recorded, every run verifies its backup and copies the damaged files again.
 //!
 //! Elsewhere: when runs happen (`schedule`).
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use indicatif::BinaryBytes;
 use minikv_admin::http::backup_record::{BackupEvent, BackupReport, DestinationRecord};
 use minikv_base::env::clock;
+use minikv_service::tenancy::bandwidth::TenantBandwidth;
 
 use super::destination::{BackupDestination, BackupStorage, is_damage, parent};
 use super::manifest::{self, FINISHED, Manifest};
@@ -28,6 +31,12 @@ pub struct BackupJob<'a> {
     output: Output,
     /// The server's record, or what this process has seen if the server has none.
     known: DestinationRecord,
+    /// What the last verification found.
+    damaged_files: BTreeSet<String>,
+    /// The report of a backup that counts only once its verification has a result.
+    unreported: Option<BackupEvent>,
+    /// The limit for a directory. A bucket's connection has its own.
+    bandwidth: TenantBandwidth,
     /// Whether the last run reached the server.
     pub has_begun: bool,
     /// Whether the last run added a backup, even if it then failed.
@@ -41,8 +50,21 @@ impl<'a> BackupJob<'a> {
             place,
             output,
             known: DestinationRecord::default(),
+            damaged_files: BTreeSet::new(),
+            unreported: None,
+            bandwidth: TenantBandwidth::default(),
             has_begun: false,
             has_copied: false,
+        }
+    }
+
+    /// Limits the transfers to and from a bucket. For a directory, it limits the reads from the
+    /// server, and those of a verification.
+    pub fn limit_bandwidth(&self, bytes_per_second: u64) {
+        if let BackupStorage::Bucket(bucket) = self.place.storage() {
+            bucket.connection.bandwidth.set(bytes_per_second);
+        } else {
+            self.bandwidth.set(bytes_per_second);
         }
     }
 
@@ -63,6 +85,10 @@ impl<'a> BackupJob<'a> {
         if let Some(every_seconds) = self.args.every {
             self.report(None, BackupEvent::Scheduled { every_seconds })
                 .await;
+            if let BackupStorage::Bucket(bucket) = self.place.storage() {
+                // The keys of the first run were read a moment ago.
+                bucket.connection.renew_keys(Duration::from_secs(1)).await?;
+            }
         }
         self.place.prepare(self.output).await?;
         let is_new = self.check_destination(&server, has_record).await?;
@@ -72,8 +98,9 @@ impl<'a> BackupJob<'a> {
             match self.verify(&taken.manifest).await {
                 Err(failure) if is_damage(&failure) => {
                     self.output
-                        .hint(&failure.what, "a full backup is being taken now");
-                    taken = self.take(&server, true, false).await?;
+                        .hint(&failure.what, "the damaged data is being copied again now");
+                    let is_full = self.damaged_files.is_empty();
+                    taken = self.take(&server, is_full, false).await?;
                     self.verify(&taken.manifest).await?;
                 }
                 result => result?,
@@ -196,7 +223,16 @@ impl<'a> BackupJob<'a> {
         is_new: bool,
     ) -> Result<FinishedBackup, Failure> {
         let (client, began) = (CliClient::admin(server.clone())?, Instant::now());
-        let taken = Box::pin(take::run(client, self.place, full, is_new, self.output)).await?;
+        let taken = Box::pin(take::run(
+            client,
+            self.bandwidth.download.clone(),
+            self.place,
+            &self.damaged_files,
+            full,
+            is_new,
+            self.output,
+        ))
+        .await?;
         self.has_copied = true;
         let backup = &taken.manifest;
         if backup.lost() == 0 {
@@ -205,23 +241,50 @@ impl<'a> BackupJob<'a> {
                 duration_ms: began.elapsed().as_millis() as u64,
                 bytes: backup.bytes(),
             };
-            self.report(Some(backup), event).await;
+            // A schedule whose verification keeps failing must become overdue.
+            if self.known.failed && self.is_verification_due() {
+                self.unreported = Some(event);
+            } else {
+                self.unreported = None;
+                self.report(Some(backup), event).await;
+            }
         }
         Ok(taken)
     }
 
     fn is_verification_due(&self) -> bool {
-        self.args.every.is_some()
-            && self.known.verification.as_ref().is_none_or(|last| {
-                !last.intact
-                    || clock::wall_ms().abs_diff(last.finished_ms) / 1000 >= self.args.verify_every
-            })
+        let is_old = self.known.verification.as_ref().is_none_or(|last| {
+            clock::wall_ms().abs_diff(last.finished_ms) / 1000 >= self.args.verify_every
+        });
+        self.known.is_damaged() || (self.args.every.is_some() && is_old)
+    }
+
+    /// Records damage if the manifest of the server's last backup is unreadable.
+    pub async fn backup_to_verify(&mut self) -> Result<Manifest, Failure> {
+        let chosen = Manifest::chosen(self.place, self.args.name.as_deref()).await;
+        if chosen.as_ref().is_err_and(is_damage)
+            && let Ok(server) = self.args.target.connection()
+            && self.read_record(&server).await.is_ok()
+            && let Some(last) = self.known.backup.clone()
+            && let Err(failure) = Manifest::read(self.place, FINISHED, &last.name).await
+            && is_damage(&failure)
+        {
+            let (name, intact) = (last.name, false);
+            self.report(None, BackupEvent::Verified { name, intact })
+                .await;
+        }
+        chosen
     }
 
     /// Records the result, unless the destination could not be read.
     pub async fn verify(&mut self, backup: &Manifest) -> Result<(), Failure> {
-        let result = verify::run(self.place, backup, self.output).await;
+        self.damaged_files.clear();
+        let (bandwidth, found) = (&self.bandwidth.download, &mut self.damaged_files);
+        let result = verify::run(self.place, backup, bandwidth, found, self.output).await;
         if result.as_ref().err().is_none_or(is_damage) {
+            if let Some(finished) = self.unreported.take() {
+                self.report(Some(backup), finished).await;
+            }
             let (name, intact) = (backup.name.clone(), result.is_ok());
             self.report(Some(backup), BackupEvent::Verified { name, intact })
                 .await;
@@ -240,6 +303,11 @@ impl<'a> BackupJob<'a> {
         // Do not prune if this backup is missing data, because older backups may still contain it.
         let keep = args.keep.filter(|_| backup.lost() == 0);
         let pruned = prune::run(place, backup, keep, output).await;
+        if keep.is_some()
+            && let BackupStorage::Bucket(bucket) = place.storage()
+        {
+            bucket.versions.warn_if_kept(output);
+        }
         let deleted = pruned.as_deref().unwrap_or_default();
         let mut json = backup.json();
         json["written_bytes"] = taken.written.into();

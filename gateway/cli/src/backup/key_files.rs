@@ -44,6 +44,14 @@ struct KeyCopies {
     faulty: Vec<(&'static str, Failure)>,
 }
 
+/// The name of a stored file without the folder of encrypted files.
+pub fn plain_name(stored: &str) -> &str {
+    match stored.split_once('/') {
+        Some((ENCRYPTED, name)) => name,
+        _ => stored,
+    }
+}
+
 pub fn random_salt() -> [u8; 32] {
     let mut salt = [0; 32];
     random::fill(&mut salt);

@@ -13,6 +13,7 @@
 //! directory (`minikv_node::backup`).
 
 mod bucket;
+pub(crate) mod choice;
 mod destination;
 mod encryption;
 pub(crate) mod history;
@@ -28,7 +29,10 @@ mod schedule;
 pub(crate) mod source;
 mod space;
 mod take;
+mod transfer;
+mod unreadable;
 mod verify;
+mod versions;
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -47,6 +51,7 @@ use super::access_key::seconds;
 use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::output::Output;
+use super::rate_limits::transfer_limit;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -78,6 +83,9 @@ pub struct BackupArgs {
     /// With --every, verify a new backup if the last verification is this old
     #[arg(long, value_name = "DURATION", value_parser = seconds, default_value = "7d", requires = "every", conflicts_with_all = ["list", "verify", "forget"])]
     verify_every: u64,
+    /// Maximum transfer rate, such as 2MB/s; 0 means no limit [env: MINIKV_BANDWIDTH]
+    #[arg(long, value_name = "RATE", value_parser = super::rate_limits::parse_rate)]
+    bandwidth: Option<u64>,
     /// Make the server stop monitoring this destination; no backup is deleted
     #[arg(long, conflicts_with_all = ["list", "verify", "name", "every", "keep", "full"])]
     forget: bool,
@@ -125,9 +133,10 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
         return list(&place, output).await;
     }
     let mut job = BackupJob::new(&args, &place, output);
+    job.limit_bandwidth(transfer_limit(args.bandwidth, &Environment::of_process())?);
     if args.verify {
         place.warn_about_key_copies(output).await?;
-        let backup = Manifest::chosen(&place, args.name.as_deref()).await?;
+        let backup = job.backup_to_verify().await?;
         job.verify(&backup).await?;
         let (name, size) = (&backup.name, BinaryBytes(backup.bytes()));
         let text = || format!("backup {name} is intact: {size} of data were read and checked");

@@ -56,6 +56,7 @@ pub fn read_all<'a>(
 /// The items that a page uses from one pack.
 #[derive(Default)]
 pub struct Unpacked {
+    pub file: String,
     /// Names and bytes of the intact items.
     pub items: Vec<(Bytes, Bytes)>,
     /// Why the other items are missing.
@@ -89,7 +90,10 @@ async fn unpack(
     let end_of = |item: &&Packed| u64::from(item.offset) + u64::from(item.len);
     let start = items.iter().map(|item| item.offset).min().unwrap_or(0);
     let end = items.iter().map(end_of).max().unwrap_or(0);
-    let mut unpacked = Unpacked::default();
+    let mut unpacked = Unpacked {
+        file: file.to_owned(),
+        ..Unpacked::default()
+    };
     let bytes = match place.read_parts(file, Some(start.into()..end)).await {
         Err(failure) if is_damage(&failure) => {
             unpacked.damage = Some(failure);

@@ -15,9 +15,10 @@
 
 use std::num::NonZeroUsize;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use minikv_admin::http::backups::BackedUpStore;
 use minikv_base::env::clock;
+use minikv_model::object::dates;
 use minikv_model::object::encryption::stored_ring::StoredRing;
 
 use super::destination::{BackupDestination, damaged, is_damage};
@@ -83,7 +84,12 @@ pub async fn run(
     }
     for name in manifest::names(place, UNFINISHED).await? {
         let alive_ms = match Manifest::read(place, UNFINISHED, &name).await {
-            Err(failure) if is_damage(&failure) => 0,
+            // It may be unreadable only to this user, so it counts as running for as long as a
+            // backup without a heartbeat does.
+            Err(failure) if is_damage(&failure) => {
+                let began = name.split('-').next().and_then(dates::parse_amz_date);
+                began.unwrap_or(0) * 1000
+            }
             read => read?.alive_ms,
         };
         if clock::wall_ms().saturating_sub(alive_ms) > DEAD_AFTER_MS {
@@ -105,12 +111,18 @@ pub async fn run(
         unused.remove(file);
     }
     let unused = stream::iter(unused.keys().filter(|file| is_data(file)));
-    let deleted = unused.map(|file| place.delete(file));
-    deleted
-        .buffer_unordered(PARALLEL)
-        .try_collect::<()>()
-        .await?;
-    Ok(pruned)
+    let deletions = unused.map(|file| place.delete(file));
+    let mut deletions = deletions.buffer_unordered(PARALLEL);
+    let mut result = Ok(pruned);
+    while let Some(deleted) = deletions.next().await {
+        match deleted {
+            Ok(()) => {}
+            Err(failure) if failure.retry.is_some() => return Err(failure),
+            // One file on a bad sector must not keep all the others.
+            Err(failure) => result = Err(failure),
+        }
+    }
+    result
 }
 
 /// Whether `new` cannot follow `old` in one log. A higher term with a higher index proves nothing,

@@ -25,7 +25,7 @@ use minikv_server::keyring;
 use super::bucket::BackupBucketArgs;
 use super::destination::BackupDestination;
 use super::manifest::Manifest;
-use super::page;
+use super::{choice, page};
 use crate::connection::{ConnectionArgs, ServerConnection};
 use crate::exit::{Exit, Failure, chain};
 use crate::interrupt::until_stopped;
@@ -150,7 +150,8 @@ async fn from_backup(
 ) -> Result<(), Failure> {
     let environment = Environment::of_process();
     let place = BackupDestination::find(place, &args.bucket, &environment)?;
-    let backup = Manifest::chosen(&place, args.name.as_deref()).await?;
+    let chosen = choice::for_restore(&place, args.name.as_deref(), args.accept_loss, output);
+    let backup = chosen.await.map_err(choice::suggest_earlier)?;
     let name = &backup.name;
     if backup.lost() > 0 && !args.accept_loss {
         let what = format!("backup {name} is missing objects that were damaged when it was taken");
@@ -176,7 +177,7 @@ async fn from_backup(
     };
     let restored = restore(&source, &data_dir, &listed).await;
     let closed = data_dir.close().await;
-    let is_whole = restored? && backup.lost() == 0;
+    let is_whole = restored.map_err(choice::suggest_earlier)? && backup.lost() == 0;
     closed?;
     let (size, dir) = (BinaryBytes(backup.bytes()), dir.display());
     let mut text = format!(

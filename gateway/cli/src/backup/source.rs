@@ -1,5 +1,6 @@
 //! The server side of a running backup: reads its rows and data over the HTTP port.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,6 +8,7 @@ use http::Method;
 use minikv_admin::http::backups::{BackedUpGroup, BackupBegun, ROUTE};
 use minikv_node::backup::PayloadPiece;
 use minikv_proto::backup::{Answer, Item, Read};
+use minikv_service::tenancy::bandwidth::Bandwidth;
 use minikv_state::entry::crc64;
 use prost::Message;
 
@@ -19,6 +21,7 @@ const ENDED: &str = "does not hold this backup any more";
 
 pub struct BackupSource {
     client: CliClient,
+    bandwidth: Arc<Bandwidth>,
     pub begun: BackupBegun,
 }
 
@@ -47,12 +50,19 @@ pub async fn in_time<T>(request: impl Future<Output = Result<T, Failure>>) -> Re
 }
 
 impl BackupSource {
-    pub async fn begin(client: CliClient) -> Result<BackupSource, Failure> {
+    pub async fn begin(
+        client: CliClient,
+        bandwidth: Arc<Bandwidth>,
+    ) -> Result<BackupSource, Failure> {
         let begun = in_time(client.send_json(call(Method::POST))).await?;
         // Switch to the retry policy for transfers only now. Each attempt to begin a backup pauses
         // writes, so that request must not be retried for long.
         let client = client.for_transfers()?;
-        Ok(BackupSource { client, begun })
+        Ok(BackupSource {
+            client,
+            bandwidth,
+            begun,
+        })
     }
 
     pub async fn keep(&self) -> Result<(), Failure> {
@@ -146,6 +156,7 @@ impl BackupSource {
         let body = CallBody::Bytes(read.encode_to_vec().into());
         let call = call(Method::POST).part(&self.begun.id).part("read").once();
         let (_, answer) = self.client.send(call.content(body, None)).await?;
+        self.bandwidth.wait_for(answer.len()).await;
         Answer::decode(answer).map_err(|_| changed_on_its_way())
     }
 }

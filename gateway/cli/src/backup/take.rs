@@ -8,7 +8,9 @@
 //!   references exists.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +20,7 @@ use indicatif::{BinaryBytes, ProgressBar, ProgressStyle};
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_node::backup::spaces_of;
+use minikv_service::tenancy::bandwidth::Bandwidth;
 
 use super::destination::{BackupDestination, Files, damaged, is_damage};
 use super::manifest::{self, DATA, FINISHED, Manifest, PageFile, UNFINISHED};
@@ -48,6 +51,8 @@ pub struct RunningBackup<'a> {
     pub place: &'a BackupDestination,
     pub manifest: RefCell<Manifest>,
     pub output: Output,
+    /// Files that must not be reused.
+    damaged_files: &'a BTreeSet<String>,
     files: Cell<u64>,
     written: Cell<u64>,
     bar: ProgressBar,
@@ -64,12 +69,14 @@ pub struct EarlierBackups {
 /// Creates the destination only if it `is_new`.
 pub async fn run(
     client: CliClient,
+    bandwidth: Arc<Bandwidth>,
     place: &BackupDestination,
+    damaged_files: &BTreeSet<String>,
     full: bool,
     is_new: bool,
     output: Output,
 ) -> Result<FinishedBackup, Failure> {
-    let source = BackupSource::begin(client).await?;
+    let source = BackupSource::begin(client, bandwidth).await?;
     let mut prepared = manifest::check_version(&source.begun.store);
     if prepared.is_ok() && is_new {
         prepared = place.create().await;
@@ -83,6 +90,7 @@ pub async fn run(
         source,
         place,
         output,
+        damaged_files,
         files: Cell::default(),
         written: Cell::default(),
         bar: output.progress_bar(0),
@@ -174,7 +182,9 @@ impl RunningBackup<'_> {
                 Err(failure) => return Err(failure),
             }
         }
-        let files = self.place.list(DATA).await?;
+        let mut files = self.place.list(DATA).await?;
+        files.retain(|file, _| !self.damaged_files.contains(file));
+        pages.retain(|page| !self.damaged_files.contains(&page.file));
         Ok(EarlierBackups { pages, files })
     }
 

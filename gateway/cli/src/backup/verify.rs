@@ -1,9 +1,11 @@
 //! `minikv backup --verify`: reads a backup as a restore would, and lists every damaged file. It
 //! needs no server.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 
 use futures::{StreamExt, TryStreamExt};
+use minikv_service::tenancy::bandwidth::Bandwidth;
 
 use super::destination::{BackupDestination, damage_failure, is_damage};
 use super::manifest::{self, FINISHED, Manifest};
@@ -11,18 +13,27 @@ use super::page;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 
+/// Adds the pages and packs that it finds damaged to `damaged_files`.
 pub async fn run(
     place: &BackupDestination,
     backup: &Manifest,
+    bandwidth: &Bandwidth,
+    damaged_files: &mut BTreeSet<String>,
     output: Output,
 ) -> Result<(), Failure> {
     manifest::check_version(&backup.store)?;
     let bar = output.progress_bar(backup.bytes());
     let (mut damage, mut digests) = (Vec::new(), Vec::new());
+    // The caller may have the manifest only from writing it.
+    match Manifest::read(place, FINISHED, &backup.name).await {
+        Err(failure) if is_damage(&failure) => damage.push(failure),
+        read => _ = read?,
+    }
     let mut pages = pin!(page::read_all(place, &backup.pages));
     while let Some((named, page)) = pages.next().await {
         let page = match page {
             Err(failure) if is_damage(&failure) => {
+                damaged_files.insert(named.file.clone());
                 damage.push(failure);
                 continue;
             }
@@ -32,7 +43,11 @@ pub async fn run(
         let mut packs = pin!(page::items(place, &page));
         while let Some(unpacked) = packs.try_next().await? {
             bar.inc(unpacked.bytes());
-            damage.extend(unpacked.damage);
+            bandwidth.wait_for(unpacked.bytes() as usize).await;
+            if let Some(failure) = unpacked.damage {
+                damaged_files.insert(unpacked.file);
+                damage.push(failure);
+            }
         }
     }
     bar.finish_and_clear();

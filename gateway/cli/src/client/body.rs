@@ -17,6 +17,7 @@ use hyper::body::Frame;
 pub use minikv_service::outbound::client::Outgoing;
 use minikv_service::outbound::client::whole;
 use minikv_service::outbound::stall::ResponseBody;
+use minikv_service::tenancy::bandwidth::Bandwidth;
 use parking_lot::Mutex;
 
 /// Bytes read from a file at a time.
@@ -142,6 +143,14 @@ impl CallBody {
             },
         }
     }
+}
+
+pub(super) fn paced(body: Outgoing, bandwidth: Option<Arc<Bandwidth>>) -> Outgoing {
+    let Some(bandwidth) = bandwidth else {
+        return body;
+    };
+    let pieces = bandwidth.pace::<io::Error>(Box::pin(body.into_data_stream()));
+    StreamBody::new(pieces.map_ok(Frame::data)).boxed_unsync()
 }
 
 fn stream_of_error(error: io::Error) -> Outgoing {

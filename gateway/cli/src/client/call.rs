@@ -1,5 +1,7 @@
 //! Describes a request. It is signed when it is sent, and again for every retry.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -8,9 +10,10 @@ use md5::Md5;
 use minikv_model::auth::canonical::encode;
 use minikv_model::object::etag::hex;
 use minikv_service::outbound::store::StoreRequest;
+use minikv_service::tenancy::bandwidth::Bandwidth;
 use sha2::{Digest, Sha256};
 
-use super::body::{CallBody, ProgressCallback};
+use super::body::{CallBody, ProgressCallback, paced};
 use crate::exit::{Exit, Failure};
 
 #[derive(Clone)]
@@ -22,6 +25,7 @@ pub struct ClientCall {
     copied: HeaderMap,
     content: CallBody,
     progress: Option<ProgressCallback>,
+    bandwidth: Option<Arc<Bandwidth>>,
     repeatable: bool,
     service: &'static str,
 }
@@ -36,6 +40,7 @@ impl ClientCall {
             copied: HeaderMap::new(),
             content: CallBody::Empty,
             progress: None,
+            bandwidth: None,
             repeatable: true,
             service: "s3",
         }
@@ -126,6 +131,12 @@ impl ClientCall {
         self
     }
 
+    /// Sends the body no faster than this limit.
+    pub(crate) fn paced(mut self, bandwidth: Arc<Bandwidth>) -> ClientCall {
+        self.bandwidth = bandwidth.is_limited().then_some(bandwidth);
+        self
+    }
+
     /// Sets an XML body, with the checksum that S3 requires for it.
     pub(crate) fn document(self, xml: Bytes) -> ClientCall {
         self.header("content-md5", BASE64.encode(Md5::digest(&xml)))
@@ -164,10 +175,12 @@ impl ClientCall {
             self.progress.clone(),
             self.content.len(),
         );
-        let request = if content.is_repeatable() {
-            request.replayable(move || content.body(progress.clone()), len)
+        let bandwidth = self.bandwidth.clone();
+        let body = move || paced(content.body(progress.clone()), bandwidth.clone());
+        let request = if self.content.is_repeatable() {
+            request.replayable(body, len)
         } else {
-            request.stream(content.body(progress), len)
+            request.stream(body(), len)
         };
         Ok(if self.repeatable {
             request

@@ -1,0 +1,133 @@
+//! Deletes files from a bucket that may be versioned, where a plain DELETE frees no space.
+//!
+//! Always true:
+//! * only versions of exactly the given key are deleted;
+//! * the current version goes last, so an interruption leaves a file that pruning finds again;
+//! * if versions are locked or access to them is denied, a delete marker still hides the file.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use http::{HeaderMap, Method};
+use parking_lot::Mutex;
+
+use super::transfer::BucketConnection;
+use crate::client::ClientCall;
+use crate::exit::{Exit, Failure};
+use crate::output::Output;
+
+#[derive(Default)]
+pub struct FileVersions {
+    /// Learned from responses, which needs no permission to read the bucket's settings.
+    is_versioned: AtomicBool,
+    /// Why some versions could not be deleted.
+    refusal: Mutex<Option<String>>,
+}
+
+impl FileVersions {
+    pub fn note_upload(&self, response: &HeaderMap) {
+        let id = response.get("x-amz-version-id");
+        if id.is_some_and(|id| id != "null") {
+            self.is_versioned.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub async fn delete(
+        &self,
+        connection: &BucketConnection,
+        bucket: &str,
+        key: &str,
+    ) -> Result<(), Failure> {
+        let was_versioned = self.is_versioned.load(Ordering::Relaxed);
+        if was_versioned && self.try_delete_all(connection, bucket, key).await? {
+            return Ok(());
+        }
+        let call = ClientCall::new(Method::DELETE).bucket(bucket).key(key);
+        let (response, _) = connection.send(call).await?;
+        // If versioning is suspended, only a deletion reveals it.
+        let marker = response.get("x-amz-delete-marker");
+        if !was_versioned && marker.is_some_and(|marker| marker == "true") {
+            self.is_versioned.store(true, Ordering::Relaxed);
+            self.try_delete_all(connection, bucket, key).await?;
+        }
+        Ok(())
+    }
+
+    /// Warns if versions were left behind since the last call.
+    pub fn warn_if_kept(&self, output: Output) {
+        let refusal = self.refusal.lock().take();
+        if let Some(why) = refusal {
+            output.hint(
+                &format!("the bucket keeps old versions of deleted files, so their space was not freed: {why}"),
+                "allow s3:ListBucketVersions and s3:DeleteObjectVersion; for locked versions and those already left, add a lifecycle rule that expires only noncurrent versions",
+            );
+        }
+    }
+
+    /// Returns whether the file is gone.
+    async fn try_delete_all(
+        &self,
+        connection: &BucketConnection,
+        bucket: &str,
+        key: &str,
+    ) -> Result<bool, Failure> {
+        match delete_all(connection, bucket, key).await {
+            // Some stores return version IDs although they keep no versions.
+            Err(failure) if failure.code.as_deref() == Some("NotImplemented") => Ok(false),
+            Err(failure) if failure.retry.is_none() => {
+                *self.refusal.lock() = Some(failure.what);
+                Ok(false)
+            }
+            result => result,
+        }
+    }
+}
+
+/// Returns whether the key had any versions.
+async fn delete_all(
+    connection: &BucketConnection,
+    bucket: &str,
+    key: &str,
+) -> Result<bool, Failure> {
+    let ids = version_ids(connection, bucket, key).await?;
+    for id in &ids {
+        let call = ClientCall::new(Method::DELETE).bucket(bucket).key(key);
+        // An attempt whose response was lost may have deleted it.
+        if let Err(failure) = connection.send(call.query("versionId", id)).await
+            && failure.exit != Exit::NotFound
+        {
+            return Err(failure);
+        }
+    }
+    Ok(!ids.is_empty())
+}
+
+/// The versions and delete markers of a key. The current one is last.
+async fn version_ids(
+    connection: &BucketConnection,
+    bucket: &str,
+    key: &str,
+) -> Result<Vec<String>, Failure> {
+    let first = ClientCall::new(Method::GET)
+        .bucket(bucket)
+        .query("versions", "")
+        .query("prefix", key);
+    let (mut found, mut call) = (Vec::new(), first.clone());
+    loop {
+        let page = connection.send_xml(call).await?;
+        for entry in page.all("Version").chain(page.all("DeleteMarker")) {
+            let id = entry.text_of("VersionId");
+            if entry.text_of("Key") == key && !id.is_empty() {
+                found.push((entry.text_of("IsLatest") == "true", id.to_owned()));
+            }
+        }
+        // The key sorts before all others that it is a prefix of.
+        if page.text_of("IsTruncated") != "true" || page.text_of("NextKeyMarker") != key {
+            found.sort();
+            return Ok(found.into_iter().map(|(_, id)| id).collect());
+        }
+        call = first
+            .clone()
+            .query("key-marker", key)
+            .query("version-id-marker", page.text_of("NextVersionIdMarker"));
+    }
+}
