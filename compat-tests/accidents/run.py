@@ -21,6 +21,7 @@ TOPICS = [
     "delivery_queues",
     "backups",
     "backups_scheduled",
+    "backups_unreadable",
     "node_restores",
     "standby",
     "clocks",

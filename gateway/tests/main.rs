@@ -13,6 +13,7 @@ mod admin;
 mod apply;
 mod audit;
 mod backup;
+mod backup_destinations;
 mod backup_encryption;
 mod bucket_grants;
 mod bucket_snapshots;

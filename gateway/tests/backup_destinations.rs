@@ -1,0 +1,501 @@
+//! Backups to destinations that fail, keep versions, renew their keys, or hold several stores.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use minikv_tests::Poller;
+use parking_lot::Mutex;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::backup::files;
+use crate::import::relay::{Action, Relay, fail};
+use crate::process::signed::Key;
+use crate::process::{Server, minikv, ok, run, text};
+
+const BACKUP: &str = "backup s3://demo/vault --keep 1";
+const VERIFY: &str = "backup s3://demo/vault --verify";
+const RESTORE: &str = "restore s3://demo/vault";
+
+struct Store {
+    server: Server,
+    key: Key,
+    home: TempDir,
+}
+
+fn value(fill: u8, len: usize) -> Vec<u8> {
+    (0..len).map(|at| fill ^ (at % 251) as u8).collect()
+}
+
+fn command(dir: &Path, line: &str) -> Command {
+    minikv(dir, &line.split(' ').collect::<Vec<_>>())
+}
+
+/// Whether the command succeeded, and its standard error.
+fn outcome(mut command: Command) -> (bool, String) {
+    let done = command.output().unwrap();
+    (done.status.success(), text(&done.stderr))
+}
+
+#[track_caller]
+fn succeeds(command: Command) -> String {
+    let (is_ok, errors) = outcome(command);
+    assert!(is_ok, "{errors}");
+    errors
+}
+
+impl Store {
+    fn start_in(home: TempDir) -> Store {
+        let server = Server::start(home.path(), &[]);
+        let key = Key::of_root(home.path());
+        Store { server, key, home }
+    }
+
+    fn start() -> Store {
+        Store::start_in(tempfile::tempdir().unwrap())
+    }
+
+    fn dir(&self) -> &Path {
+        self.home.path()
+    }
+
+    fn url(&self) -> String {
+        format!("http://{}", self.server.s3)
+    }
+
+    fn put(&self, key: &str, bytes: &[u8]) {
+        fs::write(self.dir().join("in"), bytes).unwrap();
+        ok(self.dir(), &["put", key, "in"]);
+    }
+
+    fn get(&self, key: &str) -> Vec<u8> {
+        run(self.dir(), &["get", key]).stdout
+    }
+
+    #[track_caller]
+    fn s3(&self, method: &str, path: &str, body: &str) -> String {
+        let (status, response) =
+            self.key
+                .send(&self.server.s3, "s3", method, path, body.as_bytes());
+        assert!(status < 300, "{response}");
+        response
+    }
+
+    fn set_versioning(&self, status: &str) {
+        let body =
+            format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
+        self.s3("PUT", "/demo?versioning", &body);
+    }
+
+    fn history(&self) -> Value {
+        let (status, history) = self
+            .key
+            .ask(&self.server, "GET", "/admin/v1/backup-history", "");
+        assert_eq!(status, 200);
+        history
+    }
+
+    /// A command in `dir` whose backup bucket is in this store, which it reaches at `url`.
+    fn as_vault(&self, url: &str, dir: &Path, line: &str) -> Command {
+        let mut command = command(dir, line);
+        command.env("MINIKV_BACKUP_ENDPOINT", url);
+        command.env("MINIKV_BACKUP_ACCESS_KEY", &self.key.access_key);
+        command.env("MINIKV_BACKUP_SECRET_KEY", &self.key.secret_key);
+        command
+    }
+
+    #[track_caller]
+    fn restored_through(&self, url: &str) -> Store {
+        let home = tempfile::tempdir().unwrap();
+        succeeds(self.as_vault(url, home.path(), RESTORE));
+        Store::start_in(home)
+    }
+}
+
+/// Ends a command even if its test fails.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Reset,
+    LostResponse,
+    Truncated,
+    /// One request fails permanently.
+    Rejected,
+    /// The command is killed while it waits for a response.
+    Killed,
+    /// The next file that is read can never be read again.
+    Unreadable,
+}
+
+const FAULTS: [Fault; 6] = [
+    Fault::Unreadable,
+    Fault::Killed,
+    Fault::Rejected,
+    Fault::Reset,
+    Fault::LostResponse,
+    Fault::Truncated,
+];
+
+#[derive(Default)]
+struct FaultPlan {
+    requests: u64,
+    /// The fault, and the number of the request that it hits.
+    next: Option<(Fault, u64)>,
+    unreadable: BTreeSet<String>,
+    is_kill_due: bool,
+}
+
+impl FaultPlan {
+    fn decide(&mut self, head: &str) -> Action {
+        self.requests += 1;
+        let path = head.split(' ').nth(1).unwrap();
+        let is_read = head.starts_with("GET ") && !path.contains('?');
+        if is_read && self.unreadable.contains(path) {
+            return fail(403, "AccessDenied");
+        }
+        let now = self.requests;
+        let due = self
+            .next
+            .take_if(|(fault, at)| *at <= now && (is_read || !matches!(fault, Fault::Unreadable)));
+        match due.map(|(fault, _)| fault) {
+            None => Action::Forward,
+            Some(Fault::Reset) => Action::Reset,
+            Some(Fault::LostResponse) => Action::LoseResponse,
+            Some(Fault::Truncated) => Action::Truncate,
+            Some(Fault::Rejected) => fail(400, "InvalidRequest"),
+            Some(Fault::Killed) => {
+                self.is_kill_due = true;
+                Action::StallBody
+            }
+            Some(Fault::Unreadable) => {
+                self.unreadable.insert(path.to_owned());
+                fail(403, "AccessDenied")
+            }
+        }
+    }
+}
+
+/// Each round changes an object, and injects one fault into a backup or its verification.
+fn check_faults(seed: u64, rounds: u8) {
+    let (store, vault) = (Store::start(), Store::start());
+    vault.set_versioning("Enabled");
+    let plan = Arc::new(Mutex::new(FaultPlan::default()));
+    let shared = plan.clone();
+    let relay = Relay::start(&vault.server.s3, move |head| shared.lock().decide(head));
+    let attempt = |line: &str| {
+        let mut command = vault.as_vault(&relay.url(), store.dir(), line);
+        let mut running = Running(
+            command
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .unwrap(),
+        );
+        Poller::within_secs(120)
+            .every_ms(10)
+            .until_blocking("the command ends", || {
+                running.0.try_wait().unwrap().is_some()
+                    || std::mem::take(&mut plan.lock().is_kill_due)
+            });
+    };
+    let healthy_run = |line: &str| outcome(vault.as_vault(&relay.url(), store.dir(), line));
+    let is_verified = || store.history()["last_verification"]["intact"] == true;
+    store.put("demo/stays", &value(0, 1 << 20));
+    let mut random = seed;
+    let mut requests_per_round: u64 = 1;
+    for round in 0..=rounds {
+        store.put("demo/changes", &[round]);
+        random = random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        let fault = FAULTS[usize::from(round) % FAULTS.len()];
+        let (before, offset) = (plan.lock().requests, (random >> 33) % requests_per_round);
+        println!("seed {seed}, round {round}: {fault:?} at request {offset}");
+        // The first round only counts the requests.
+        plan.lock().next = (round > 0).then_some((fault, before + 1 + offset));
+        attempt(BACKUP);
+        attempt(VERIFY);
+        requests_per_round = requests_per_round.max(plan.lock().requests - before);
+        plan.lock().next = None;
+        if is_verified() {
+            assert!(vault.restored_through(&relay.url()).get("demo/stays") == value(0, 1 << 20));
+        } else {
+            assert!(!plan.lock().unreadable.is_empty(), "no file is damaged");
+        }
+
+        let (is_ok, errors) = healthy_run(BACKUP);
+        assert!(is_verified(), "{errors}");
+        if !is_ok {
+            // Only the operator can tell that an unreadable manifest is not that of another store.
+            assert!(errors.contains("delete that file"), "{errors}");
+            let unreadable = plan.lock().unreadable.clone();
+            for path in unreadable.iter().filter(|path| path.contains("/backups/")) {
+                vault.s3("DELETE", path, "");
+            }
+            let (is_ok, errors) = healthy_run(BACKUP);
+            assert!(is_ok, "{errors}");
+        }
+    }
+    assert_eq!(
+        vault.restored_through(&relay.url()).get("demo/changes"),
+        [rounds]
+    );
+}
+
+#[test]
+fn after_any_fault_backups_finish_and_a_verified_one_restores() {
+    check_faults(1, 6);
+}
+
+#[test]
+#[ignore = "slow"]
+fn after_many_faults_backups_finish_and_a_verified_one_restores() {
+    check_faults(2, 36);
+}
+
+#[test]
+fn unreadable_file_is_reported_and_copied_again() {
+    let (store, vault) = (Store::start(), Store::start());
+    store.put("demo/a", &value(1, 1 << 20));
+    let plan = Arc::new(Mutex::new(FaultPlan::default()));
+    let shared = plan.clone();
+    let relay = Relay::start(&vault.server.s3, move |head| shared.lock().decide(head));
+    let there = |line: &str| vault.as_vault(&relay.url(), store.dir(), line);
+    succeeds(there("backup s3://demo/vault"));
+    for kind in [".pack", ".page", "/backups/"] {
+        let heads = relay.heads();
+        let mut written = heads
+            .iter()
+            .filter_map(|head| head.strip_prefix("PUT ")?.split(' ').next());
+        let newest = written.rfind(|path| path.contains(kind)).unwrap();
+        plan.lock().unreadable.insert(newest.to_owned());
+        assert!(!outcome(there(VERIFY)).0, "{kind}");
+        assert_eq!(store.history()["damaged"], true, "{kind}");
+        let home = tempfile::tempdir().unwrap();
+        let salvage = format!("{RESTORE} --accept-loss");
+        succeeds(vault.as_vault(&relay.url(), home.path(), &salvage));
+        succeeds(there("backup s3://demo/vault"));
+        assert_eq!(store.history()["damaged"], false, "{kind}");
+    }
+    assert!(vault.restored_through(&relay.url()).get("demo/a") == value(1, 1 << 20));
+}
+
+#[test]
+fn verification_that_cannot_connect_is_no_damage_but_stops_counting_backups() {
+    let (store, vault) = (Store::start(), Store::start());
+    store.put("demo/a", &value(1, 1 << 20));
+    let relay = Relay::start(&vault.server.s3, |head| {
+        if head.starts_with("GET ") && head.contains(".pack ") {
+            Action::Reset
+        } else {
+            Action::Forward
+        }
+    });
+    let [first, second] = [(); 2].map(|()| {
+        let line = "backup s3://demo/vault --every 1d --once";
+        let mut command = vault.as_vault(&relay.url(), store.dir(), line);
+        command.env("MINIKV_OUTBOUND_ATTEMPTS", "1");
+        assert!(!outcome(command).0);
+        store.history()
+    });
+    assert_eq!(second["damaged"], false);
+    assert!(first["last_backup"].is_object());
+    assert_eq!(first["last_backup"], second["last_backup"]);
+}
+
+#[test]
+fn store_restarted_on_an_empty_disk_neither_hides_nor_prunes_the_real_one() {
+    let (real, empty) = (Store::start(), Store::start());
+    real.put("demo/a", &value(1, 1 << 20));
+    let taken: Value =
+        serde_json::from_str(&ok(real.dir(), &["backup", "vault", "--json"])).unwrap();
+    let (name, vault) = (taken["name"].as_str().unwrap(), real.dir().join("vault"));
+    let before = files(&vault);
+    for _ in 0..2 {
+        ok(
+            empty.dir(),
+            &["backup", vault.to_str().unwrap(), "--keep", "1"],
+        );
+    }
+    assert!(before.iter().all(|file| file.exists()));
+    let restore =
+        |flags: &str| command(real.dir(), &format!("restore vault --data-dir new{flags}"));
+    for flags in ["", " --name 2", " --accept-loss"] {
+        let (is_ok, errors) = outcome(restore(flags));
+        assert!(!is_ok && errors.contains(name), "{errors}");
+    }
+    empty.put("demo/b", &value(2, 1 << 20));
+    ok(empty.dir(), &["backup", vault.to_str().unwrap()]);
+    assert!(succeeds(restore("")).contains(name));
+    assert!(!succeeds(restore(&format!("2 --name {name}"))).contains("another store"));
+}
+
+#[test]
+fn pruning_deletes_its_own_versions_or_warns() {
+    let (store, vault) = (Store::start(), Store::start());
+    vault.set_versioning("Enabled");
+    vault.s3("PUT", "/demo/vault/data/notes", "old");
+    vault.s3("PUT", "/demo/vault/data/notes", "new");
+    let back_up = |url: &str, fill: u8| {
+        store.put("demo/a", &value(fill, 1 << 20));
+        succeeds(vault.as_vault(url, store.dir(), BACKUP))
+    };
+    for (fill, status) in [(1, "Enabled"), (2, "Enabled"), (3, "Suspended")] {
+        vault.set_versioning(status);
+        assert_eq!(back_up(&vault.url(), fill), "");
+        let versions = vault.s3("GET", "/demo?versions", "");
+        assert!(!versions.contains("<DeleteMarker>"), "{versions}");
+        let noncurrent = versions.matches("<IsLatest>false").count();
+        assert_eq!(noncurrent, 1, "only the old notes remain: {versions}");
+    }
+    vault.set_versioning("Enabled");
+    for (fill, denied) in [(4, "versionId="), (5, "?versions")] {
+        let relay = Relay::start(&vault.server.s3, move |head| {
+            if head.contains(denied) {
+                fail(403, "AccessDenied")
+            } else {
+                Action::Forward
+            }
+        });
+        assert!(back_up(&relay.url(), fill).contains("keeps old versions"));
+        let current = vault.s3("GET", "/demo?list-type=2", "");
+        assert_eq!(current.matches("<Key>vault/backups/").count(), 1);
+    }
+}
+
+#[test]
+fn schedule_rereads_its_secret_file() {
+    let (store, vault) = (Store::start(), Store::start());
+    let secret = store.dir().join("secret");
+    fs::write(&secret, "an-expired-secret").unwrap();
+    let mut command = vault.as_vault(&vault.url(), store.dir(), &format!("{BACKUP} --every 2s"));
+    command.env_remove("MINIKV_BACKUP_SECRET_KEY");
+    command.env("MINIKV_BACKUP_SECRET_KEY_FILE", &secret);
+    let _running = Running(
+        command
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap(),
+    );
+    let poller = || Poller::within_secs(60);
+    poller().until_blocking("a run fails", || {
+        store.history()["destinations"][0]["failed"] == true
+    });
+    fs::write(&secret, &vault.key.secret_key).unwrap();
+    poller().until_blocking("a run succeeds", || {
+        store.history()["last_backup"].is_object()
+    });
+}
+
+/// A link that cuts all of its connections each time that it has carried a number of bytes.
+struct FlakyLink {
+    bytes_per_cut: usize,
+    carried: usize,
+    cuts: usize,
+    open: Vec<TcpStream>,
+}
+
+impl FlakyLink {
+    /// Also returns its URL.
+    fn start(upstream: &str, bytes_per_cut: usize) -> (Arc<Mutex<FlakyLink>>, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let link = Arc::new(Mutex::new(FlakyLink {
+            bytes_per_cut,
+            carried: 0,
+            cuts: 0,
+            open: Vec::new(),
+        }));
+        let (shared, upstream) = (link.clone(), upstream.to_owned());
+        std::thread::spawn(move || {
+            for client in listener.incoming() {
+                let (client, server) = (client.unwrap(), TcpStream::connect(&upstream).unwrap());
+                for (from, to) in [(&client, &server), (&server, &client)] {
+                    let (from, to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                    to.set_nodelay(true).unwrap();
+                    let link = shared.clone();
+                    // An error means that the connection was cut.
+                    std::thread::spawn(move || FlakyLink::carry(&link, from, to));
+                }
+                shared.lock().open.extend([client, server]);
+            }
+        });
+        (link, url)
+    }
+
+    fn carry(link: &Mutex<FlakyLink>, mut from: TcpStream, mut to: TcpStream) -> io::Result<()> {
+        let mut buffer = vec![0; 32 << 10];
+        while let Ok(len @ 1..) = from.read(&mut buffer) {
+            to.write_all(&buffer[..len])?;
+            let mut link = link.lock();
+            link.carried += len;
+            if link.carried >= link.bytes_per_cut {
+                link.carried = 0;
+                link.cuts += 1;
+                for stream in link.open.drain(..) {
+                    // It may be closed already.
+                    let _ = stream.shutdown(Shutdown::Both);
+                }
+            }
+        }
+        to.shutdown(Shutdown::Both)
+    }
+}
+
+#[test]
+fn backup_and_restore_finish_on_a_link_that_keeps_breaking() {
+    let (store, vault) = (Store::start(), Store::start());
+    for fill in 0..4 {
+        store.put(&format!("demo/{fill}"), &value(fill, 2 << 20));
+    }
+    // Between two cuts, there is time for only one of the four packs.
+    let (link, url) = FlakyLink::start(&vault.server.s3, 3 << 20);
+    succeeds(vault.as_vault(&url, store.dir(), BACKUP));
+    assert!(link.lock().cuts >= 2);
+    // No download fits between two cuts.
+    link.lock().bytes_per_cut = 1 << 20;
+    let copy = vault.restored_through(&url);
+    assert!((0..4).all(|fill| copy.get(&format!("demo/{fill}")) == value(fill, 2 << 20)));
+}
+
+#[test]
+fn bandwidth_limit_slows_backups_and_verifications() {
+    let (store, vault) = (Store::start(), Store::start());
+    store.put("demo/a", &value(1, 3 << 20));
+    let limited = |line: &str, variable: &str| {
+        let mut command = vault.as_vault(&vault.url(), store.dir(), line);
+        command.env("MINIKV_BANDWIDTH", variable);
+        command
+    };
+    for (line, variable) in [
+        ("backup vault --bandwidth 1MiB/s", "0"),
+        (BACKUP, "1MiB"),
+        (VERIFY, "1MiB/s"),
+    ] {
+        let began = Instant::now();
+        succeeds(limited(line, variable));
+        // The first second is a burst.
+        assert!(began.elapsed() >= Duration::from_secs(2), "{line}");
+    }
+    assert!(
+        outcome(limited(BACKUP, "fast"))
+            .1
+            .contains("MINIKV_BANDWIDTH")
+    );
+    assert!(outcome(limited(BACKUP, "20")).1.contains("add a unit"));
+}
