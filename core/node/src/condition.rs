@@ -49,6 +49,7 @@ impl Node {
                 .as_ref()
                 .map_or(0, |walker| walker.counts().trouble.len() as u64),
             certificates: Some(self.certificates.lock().clone()),
+            holds: self.host.holds.list(),
         }
     }
 

@@ -97,6 +97,7 @@ fn summary_text(summary: &StoreSummary) -> String {
     let lines = answers
         .into_iter()
         .chain(standbys)
+        .chain(summary.holds.iter().map(|one| ("hold", &one.text)))
         .map(|(name, text)| format!("{name:9} {}\n", visible(text)));
     let problems = summary
         .health

@@ -227,6 +227,19 @@ pub struct Condition {
     pub drives: ::prost::alloc::vec::Vec<DriveLatency>,
     #[prost(message, optional, tag = "20")]
     pub certificates: ::core::option::Option<Certificates>,
+    #[prost(message, repeated, tag = "21")]
+    pub holds: ::prost::alloc::vec::Vec<BackupHold>,
+}
+/// State that a node holds for a backup or a standby.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupHold {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub age_seconds: u64,
+    /// The time since the last read.
+    #[prost(uint64, tag = "3")]
+    pub idle_seconds: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DriveLatency {

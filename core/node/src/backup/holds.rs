@@ -9,6 +9,8 @@
 //!   does, the backup fails;
 //! * whichever process dies, commands wait at most `MAX_PAUSE`, and an idle backup ends after
 //!   `HOLD_FOR`.
+//!
+//! Elsewhere: when a client renews its hold (`renewal`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -29,6 +31,7 @@ use minikv_cluster::replica::AppliedMark;
 use minikv_cluster::store::ReadItemError;
 use minikv_drives::plan::readable::{Readability, readability};
 use minikv_proto::backup::{self as wire, Answer, GroupAt, ask::What};
+use minikv_proto::control::BackupHold;
 use minikv_state::entry::crc64;
 use minikv_state::read;
 use minikv_storage::engine::location_index::LocationIndexView;
@@ -46,8 +49,9 @@ pub(super) const MAX_PAUSE: Duration = Duration::from_secs(3);
 pub(super) const HOLD_FOR: Duration = Duration::from_secs(300);
 /// Timeout for a replica to show that it is up to date.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Beyond this many backups, the least recently used one is ended.
-const MAX_HELD: usize = 4;
+/// Enough for every standby (64) and backup destination (16) that a store records. Beyond this many
+/// backups, the least recently used one is ended.
+pub(super) const MAX_HELD: usize = 80;
 /// The target size of a response. The row or item that reaches it is the last one included.
 pub(super) const ANSWER_BYTES: usize = 1 << 20;
 const CONCURRENT_READS: usize = 16;
@@ -60,7 +64,10 @@ struct Hold {
     round: u32,
     held: Option<Arc<Held>>,
     pause: Option<Pause>,
+    began: Instant,
+    /// The last read or renewal.
     last_asked: Instant,
+    last_read: Instant,
 }
 
 pub(super) struct Held {
@@ -116,6 +123,18 @@ impl Holds {
         self.0.lock().values().any(|hold| hold.held.is_some())
     }
 
+    /// The holds that keep this node from reclaiming space.
+    pub(crate) fn list(&self) -> Vec<BackupHold> {
+        let holds = self.0.lock();
+        let held = holds.iter().filter(|(_, hold)| hold.held.is_some());
+        held.map(|(id, hold)| BackupHold {
+            id: *id,
+            age_seconds: hold.began.elapsed().as_secs(),
+            idle_seconds: hold.last_read.elapsed().as_secs(),
+        })
+        .collect()
+    }
+
     pub(crate) fn end_all(&self) {
         self.0.lock().clear();
     }
@@ -134,17 +153,28 @@ impl Holds {
             round: 0,
             held: None,
             pause: Some(pause),
+            began: clock::now(),
             last_asked: clock::now(),
+            last_read: clock::now(),
         };
         holds.insert(id, hold);
         task::spawn(end_in_time(Arc::downgrade(self), id));
     }
 
+    fn renew(&self, id: u64) {
+        if let Some(hold) = self.0.lock().get_mut(&id) {
+            hold.pause = None;
+            hold.last_asked = clock::now();
+        }
+    }
+
+    /// Renews the hold for a read.
     pub(super) fn keep(&self, id: u64) -> Option<Arc<Held>> {
         let mut holds = self.0.lock();
         let hold = holds.get_mut(&id)?;
         hold.pause = None;
         hold.last_asked = clock::now();
+        hold.last_read = hold.last_asked;
         hold.held.clone()
     }
 
@@ -173,7 +203,7 @@ async fn end_in_time(holds: Weak<Holds>, id: u64) {
 
 pub(super) fn ended(host: &GroupHost) -> KvError {
     KvError::Unavailable(format!(
-        "node {} does not hold this backup any more: the node restarted, its disk is full, or the backup was idle for five minutes",
+        "node {} does not hold this backup any more: the node restarted, its disk is full, or the backup made no progress for five minutes",
         host.identity.node.0
     ))
 }
@@ -184,7 +214,7 @@ pub(crate) async fn answer(host: &GroupHost, asked: wire::Ask) -> Result<Answer,
     match asked.what {
         Some(What::Survey(_)) => answer.groups = survey(host).await,
         Some(What::Hold(wanted)) => answer.groups = hold(host, asked.id, wanted).await?,
-        Some(What::Keep(_)) => _ = host.holds.keep(asked.id),
+        Some(What::Keep(_)) => host.holds.renew(asked.id),
         Some(What::Release(_)) => _ = host.holds.0.lock().remove(&asked.id),
         Some(What::Read(read)) => {
             let held = host.holds.keep(asked.id).ok_or_else(|| ended(host))?;

@@ -14,6 +14,8 @@ use minikv_storage::engine::location_key::LocationKey;
 use minikv_storage::log::LogItem;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::DistinctBytes;
+
 /// A payload or frame that a row references.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct BackupItemRef {
@@ -32,6 +34,36 @@ pub fn spaces_of(group: GroupId, data_groups: u16) -> Vec<u16> {
         .chain([keys::GROUP_SPACE])
         .chain(directory)
         .collect()
+}
+
+pub(super) fn space_of(row: &Row) -> Option<u16> {
+    row.key.first_chunk::<2>().copied().map(u16::from_be_bytes)
+}
+
+/// The bytes that a backup's rows refer to.
+#[derive(Default)]
+pub(super) struct RestoreSizes {
+    pub runs: DistinctBytes,
+    pub inline: DistinctBytes,
+}
+
+impl RestoreSizes {
+    pub fn add(&mut self, rows: &[Row]) -> Result<(), EngineError> {
+        for row in rows {
+            let space = space_of(row).unwrap_or_default();
+            match read::final_content_of_row(&row.key, row.row.clone())? {
+                Some(Content::Chunks(run)) => self.runs.add(space, run.stage, run.len),
+                Some(Content::Inline {
+                    payload,
+                    offset,
+                    len,
+                    ..
+                }) => self.inline.add(space, (payload, offset), len.into()),
+                Some(Content::Empty | Content::Upload { .. }) | None => {}
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The payloads and frames that a row needs. Excludes data in open stages and on the free list,

@@ -27,7 +27,8 @@ use minikv_state::read;
 use minikv_storage::log::LogItem;
 
 use super::RestoreError;
-use super::items::{inline_of, runs_of};
+use super::holds::item_named;
+use super::items::{RestoreSizes, inline_of, runs_of};
 use super::pieces::PieceRelocation;
 use super::restore::{Claim, absent_items, write_items};
 use crate::start::{self, StartPurpose};
@@ -50,13 +51,6 @@ pub struct RestoreOntoDrives {
     complete_bytes: u64,
 }
 
-/// The bytes that a backup's rows refer to.
-#[derive(Clone, Copy, Default)]
-pub(super) struct RestoreSizes {
-    pub runs: u64,
-    pub inline: u64,
-}
-
 struct ArrivingRun {
     key: Bytes,
     run: ChunkRun,
@@ -75,6 +69,7 @@ impl RestoreOntoDrives {
         sizes: RestoreSizes,
         pieces: PieceRelocation,
     ) -> Result<RestoreOntoDrives, RestoreError> {
+        let (run_bytes, inline_bytes) = (sizes.runs.sum(), sizes.inline.sum());
         let node = match start::start(env, options, StartPurpose::Restore).await {
             Ok(node) => node,
             Err(error) => {
@@ -84,11 +79,11 @@ impl RestoreOntoDrives {
         };
         let drives = &node.options.drives;
         // A mirror shares its drives with the packs, whose overhead is at most about 2.
-        let shared = drives.mirror.as_ref().map_or(0, |_| 2 * sizes.runs);
+        let shared = drives.mirror.as_ref().map_or(0, |_| 2 * run_bytes);
         let shared = shared / drives.paths.len().max(1) as u64;
         let spare = node.log.room().spare().saturating_sub(shared);
         let restore = RestoreOntoDrives {
-            packs_inline: sizes.inline > spare / 3 * 2,
+            packs_inline: inline_bytes > spare / 3 * 2,
             arriving_inline: BTreeMap::new(),
             claim,
             node,
@@ -97,7 +92,7 @@ impl RestoreOntoDrives {
             complete: BTreeMap::new(),
             complete_bytes: 0,
         };
-        if let Err(error) = restore.node.drives.prepare_restore(sizes.runs).await {
+        if let Err(error) = restore.node.drives.prepare_restore(run_bytes).await {
             restore.abandon().await;
             return Err(error.into());
         }
@@ -133,6 +128,22 @@ impl RestoreOntoDrives {
         Ok(())
     }
 
+    /// Whether an item of the expected rows was already added for another row.
+    #[doc(hidden)]
+    pub fn has_item(&self, name: &Bytes) -> Result<bool, RestoreError> {
+        let item = item_named(&self.pieces.new_name(name))?;
+        Ok(self.node.store.places.get(&item)?.is_some() || self.is_packed(item)?)
+    }
+
+    fn is_packed(&self, item: LogItem) -> Result<bool, RestoreError> {
+        let LogItem::Frame { chunk, .. } = item else {
+            return Ok(false);
+        };
+        let group = self.node.router.groups.get(item.group()).map_err(failed)?;
+        let extent = read::extent(&*group.replica.view(), chunk.vshard, chunk.stage)?;
+        Ok(extent.is_some())
+    }
+
     /// Adds items as (name, data) pairs. Skips items that are already present or packed, because
     /// several rows may reference the same one.
     pub async fn add_items(&mut self, items: Vec<(Bytes, Bytes)>) -> Result<(), RestoreError> {
@@ -145,11 +156,10 @@ impl RestoreOntoDrives {
         }
         let (mut new, mut stages) = (BTreeMap::new(), Vec::new());
         for (item, bytes) in absent_items(&storage, self.pieces.items(items))? {
+            if self.is_packed(item)? {
+                continue;
+            }
             if let LogItem::Frame { chunk, .. } = item {
-                let group = self.node.router.groups.get(item.group()).map_err(failed)?;
-                if read::extent(&*group.replica.view(), chunk.vshard, chunk.stage)?.is_some() {
-                    continue;
-                }
                 stages.push(chunk.stage);
             }
             new.insert(item, bytes);

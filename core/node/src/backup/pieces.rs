@@ -21,11 +21,14 @@ use minikv_storage::engine::location_key::LocationKey;
 use minikv_storage::log::LogItem;
 use prost::Message;
 
-use super::items::{BackupItemRef, needed_by};
+use super::items::{BackupItemRef, needed_by, space_of};
 
 /// The first byte of a piece's name. No key of the location index starts with it.
 const TAG: u8 = 0x81;
 const NAME_LEN: usize = 35;
+/// Pieces of a space's earlier pages that a restore remembers, in about 32 MiB. Any other piece gets a
+/// payload in each page that refers to it.
+const MAX_REMEMBERED: usize = 300_000;
 
 /// One value within a payload.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -152,6 +155,9 @@ pub(super) struct PieceRelocation {
     last: BTreeMap<GroupId, PayloadId>,
     /// The new payload of each piece in the current page, and its number of references.
     page: BTreeMap<PayloadPiece, (PayloadId, u32)>,
+    /// The same for the earlier pages of its space, because a version and its copy may be far apart.
+    earlier: BTreeMap<PayloadPiece, (PayloadId, u32)>,
+    space: Option<u16>,
 }
 
 impl PieceRelocation {
@@ -163,7 +169,7 @@ impl PieceRelocation {
         });
         PieceRelocation {
             last: last.collect(),
-            page: BTreeMap::new(),
+            ..PieceRelocation::default()
         }
     }
 
@@ -171,20 +177,33 @@ impl PieceRelocation {
         self.last.get(&group).map(|last| last.index)
     }
 
+    fn begin_page(&mut self, space: Option<u16>) {
+        let previous = std::mem::take(&mut self.page);
+        if space == self.space {
+            let free = MAX_REMEMBERED.saturating_sub(self.earlier.len());
+            self.earlier.extend(previous.into_iter().take(free));
+        } else {
+            self.space = space;
+            self.earlier.clear();
+        }
+    }
+
     /// Points the rows of the next page to the new payloads, and replaces the reference counts.
     pub fn rows(&mut self, mut rows: Vec<Row>) -> Result<Vec<Row>, EngineError> {
         if self.last.is_empty() {
             return Ok(rows);
         }
-        self.page.clear();
+        self.begin_page(rows.first().and_then(space_of));
         let old_counts = keys::shares_of_payloads();
         rows.retain(|row| !row.key.starts_with(&old_counts.from));
         for row in &rows {
             edit_pieces(row, &mut |piece, _| {
                 if let Some(last) = self.last.get_mut(&piece.payload.group) {
                     let (_, references) = self.page.entry(piece).or_insert_with(|| {
-                        last.index += 1;
-                        (*last, 0)
+                        self.earlier.remove(&piece).unwrap_or_else(|| {
+                            last.index += 1;
+                            (*last, 0)
+                        })
                     });
                     *references += 1;
                 }
@@ -192,11 +211,11 @@ impl PieceRelocation {
         }
         for row in &mut rows {
             let edited = edit_pieces(row, &mut |piece, content| {
-                if let Some((new, references)) = self.page.get(&piece)
+                if let Some((new, _)) = self.page.get(&piece)
                     && let Some(Kind::Payload(stored)) = &mut content.kind
                 {
+                    // `shared` stays, because a later page may add references.
                     (stored.index, stored.term, stored.offset) = (new.index, new.term, 0);
-                    content.shared = *references > 1;
                 }
             })?;
             if let Some(edited) = edited {
@@ -214,12 +233,14 @@ impl PieceRelocation {
     /// Renames the pieces among the current page's (name, data) pairs.
     pub fn items(&self, mut items: Vec<(Bytes, Bytes)>) -> Vec<(Bytes, Bytes)> {
         for (name, _) in &mut items {
-            if let Some((new, _)) =
-                PayloadPiece::parse(name).and_then(|piece| self.page.get(&piece))
-            {
-                *name = name_of(*new);
-            }
+            *name = self.new_name(name);
         }
         items
+    }
+
+    /// The name that an item of the current page has in the restored store.
+    pub fn new_name(&self, name: &Bytes) -> Bytes {
+        let relocated = PayloadPiece::parse(name).and_then(|piece| self.page.get(&piece));
+        relocated.map_or_else(|| name.clone(), |(new, _)| name_of(*new))
     }
 }

@@ -33,8 +33,8 @@ use minikv_storage::engine::{Engine, EngineBatch, EngineError};
 use minikv_storage::log::{Frame, Log, LogError, LogId, LogItem};
 
 use super::holds::item_named;
-use super::items::{inline_of, runs_of};
-use super::onto_drives::{RestoreOntoDrives, RestoreSizes};
+use super::items::RestoreSizes;
+use super::onto_drives::RestoreOntoDrives;
 use super::pieces::PieceRelocation;
 use crate::boot::identity::{self, Identity};
 use crate::boot::number;
@@ -319,9 +319,7 @@ impl Restore {
 
     pub async fn add_rows(&mut self, group: u32, rows: Vec<Row>) -> Result<(), RestoreError> {
         if !self.options.drives.paths.is_empty() {
-            let (runs, inline) = (runs_of(&rows)?, inline_of(&rows)?);
-            self.sizes.runs += runs.values().map(|(_, run)| run.len).sum::<u64>();
-            self.sizes.inline += inline.values().map(|(_, len)| len).sum::<u64>();
+            self.sizes.add(&rows)?;
         }
         let cluster = self.new_cluster();
         let filled = self.groups.get_mut(group as usize);
@@ -337,6 +335,13 @@ impl Restore {
         }
         filled.group.replica.engine.write(batch)?;
         self.checkpoint_if_due().await
+    }
+
+    /// Whether an item of the last rows was already added for another row.
+    #[doc(hidden)]
+    pub fn has_item(&self, name: &Bytes) -> Result<bool, RestoreError> {
+        let item = item_named(&self.pieces.new_name(name))?;
+        Ok(self.storage.store.places.get(&item)?.is_some())
     }
 
     /// Adds items as (name, data) pairs. Skips items that are already present, because several rows

@@ -17,7 +17,7 @@ use minikv_cluster::kv::Kv;
 use minikv_proto::backup::{self as wire, Read, Row, ask::What};
 use minikv_sim::{SimDisk, run};
 
-use super::holds::{HOLD_FOR, MAX_PAUSE};
+use super::holds::{HOLD_FOR, MAX_HELD, MAX_PAUSE};
 use super::{BackupPoint, Restore, RestoreError, live_items_of, needed_by, spaces_of};
 use crate::cluster_tests::Nodes;
 use crate::sim_tests::{disk, options};
@@ -252,6 +252,77 @@ fn values_that_share_an_entry_are_copied_once_and_only_while_they_are_live() {
             put(&copy.kv(), &bucket, &key.to_string(), value(0)).await;
         }
         assert_eq!(copy.wrong_digests().unwrap(), [""; 0]);
+    });
+}
+
+#[test]
+fn value_that_two_pages_share_is_restored_once() {
+    run(1, async {
+        let (node, _) = one_object().await;
+        let kv = node.kv();
+        let bucket = kv
+            .change_bucket("b", |bucket| bucket.versioning = Versioning::Enabled)
+            .await
+            .unwrap();
+        let source = kv.head(&bucket, b"a", &VersionSelector::Current).await;
+        let (source, version) = (source.unwrap().unwrap(), new(5, "etag"));
+        let copied = kv.copy_within(&source, &bucket, "a".into(), version, Default::default());
+        copied.await.unwrap().unwrap();
+        let Backup { moment, rows, .. } = read_all(&node, node.begin_backup().await.unwrap()).await;
+
+        let target = disk(2);
+        let mut restore = Restore::begin(target.env(), options(), moment.version, moment.groups)
+            .await
+            .unwrap();
+        restore.expect_pieces();
+        let mut was_restored = Vec::new();
+        for (group, rows) in rows {
+            for row in rows {
+                restore.add_rows(group, vec![row.clone()]).await.unwrap();
+                for item in live_items_of(&row).unwrap() {
+                    was_restored.push(restore.has_item(&item.name).unwrap());
+                    let items = vec![(item.name, Bytes::from("first"))];
+                    restore.add_items(items).await.unwrap();
+                }
+            }
+        }
+        assert_eq!(was_restored, [false, true]);
+        restore.finish().await.unwrap();
+
+        let copy = Node::start(target.env(), options()).await.unwrap();
+        let kv = copy.kv();
+        let original = VersionSelector::Null;
+        let deleted = kv.delete(&bucket, "a".into(), original, Default::default());
+        deleted.await.unwrap();
+        clock::sleep(Duration::from_secs(120)).await;
+        assert_eq!(get(&kv, &bucket, "a").await, "first");
+        assert_eq!(copy.wrong_digests().unwrap(), [""; 0]);
+    });
+}
+
+#[test]
+fn every_standby_can_hold_the_node_at_once() {
+    run(1, async {
+        let (node, _) = one_object().await;
+        for count in 1..=MAX_HELD + 1 {
+            node.begin_backup().await.unwrap();
+            assert_eq!(node.condition().holds.len(), count.min(MAX_HELD));
+        }
+        assert!(node.condition().holds.len() > 64);
+    });
+}
+
+#[test]
+fn renewal_keeps_a_hold_but_does_not_count_as_a_read() {
+    run(1, async {
+        let (node, _) = one_object().await;
+        let id = node.begin_backup().await.unwrap().id;
+        for _ in 0..10 {
+            clock::sleep(Duration::from_secs(60)).await;
+            node.keep_backup(id).await;
+        }
+        let hold = node.condition().holds[0];
+        assert_eq!((hold.id, hold.idle_seconds), (id, 600));
     });
 }
 

@@ -12,6 +12,7 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use minikv_base::env::clock;
 use minikv_proto::standby::{Compare, Round, Track, compare::Method};
@@ -20,12 +21,11 @@ use super::journal::Journal;
 use super::marker::shortened;
 use super::primary::{HeldGroup, in_time};
 use super::{Primary, Standby, StandbyError, StandbyStatus};
-use crate::backup::BackupPoint;
+use crate::backup::{BackupPoint, HoldRenewal};
 
 pub(super) const MIN_PAUSE: Duration = Duration::from_secs(60);
 /// Otherwise days of lag would follow a first copy that takes days.
 const MAX_PAUSE: Duration = Duration::from_secs(15 * 60);
-const KEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// Compaction may take this long, or as long as the rest of its round.
 const COMPACTION_TIME: Duration = Duration::from_secs(10);
 
@@ -142,9 +142,10 @@ impl Standby {
         let began_ms = clock::wall_ms();
         let point = in_time(primary.hold()).await?;
         let copied = {
+            let renewal = HoldRenewal::default();
             let (copy, keep) = (
-                pin!(self.copy(primary, &point, began_ms, report)),
-                pin!(keep_hold(primary, point.id)),
+                pin!(renewal.watch(self.copy(primary, &point, began_ms, report).boxed())),
+                pin!(keep_hold(primary, point.id, &renewal)),
             );
             let Either::Left((copied, _)) = select(copy, keep).await;
             copied
@@ -206,9 +207,9 @@ impl Standby {
     }
 }
 
-async fn keep_hold(primary: &dyn Primary, hold: u64) -> Infallible {
+async fn keep_hold(primary: &dyn Primary, hold: u64, renewal: &HoldRenewal) -> Infallible {
     loop {
-        clock::sleep(KEEP_INTERVAL).await;
+        renewal.due().await;
         if let Err(error) = in_time(primary.keep(hold)).await {
             tracing::debug!(%error, "cannot renew the hold; the round fails if it expires");
         }

@@ -12,6 +12,7 @@
 pub mod certificates;
 mod facts;
 mod health;
+mod holds;
 mod recent;
 mod slow;
 mod space;
@@ -31,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use self::certificates::FirstExpiry;
 use self::facts::StoreFacts;
 pub use self::health::{HealthState, HealthSummary, StoreProblem};
+pub use self::holds::HoldSummary;
 pub(super) use self::recent::RecentSummary;
 pub use self::space::SpaceSummary;
 pub use self::tolerance::ToleranceSummary;
@@ -48,6 +50,9 @@ pub struct StoreSummary {
     pub tolerance: ToleranceSummary,
     pub backup: BackupSummary,
     pub standbys: Option<Vec<StandbyLag>>,
+    /// Running backups and standby updates, oldest first.
+    #[serde(default)]
+    pub holds: Vec<HoldSummary>,
     /// Only for the metrics.
     #[serde(skip)]
     pub(crate) first_expiry: FirstExpiry,
@@ -67,6 +72,7 @@ impl StoreSummary {
             space,
             tolerance: ToleranceSummary::new(facts),
             standbys: facts.standbys.clone(),
+            holds: holds::all(&facts.conditions),
             first_expiry: FirstExpiry::new(&facts.conditions, facts.now_ms / 1000),
             backup: BackupSummary {
                 text: facts

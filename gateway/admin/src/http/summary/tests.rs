@@ -3,7 +3,7 @@
 
 use minikv_model::object::dates::rfc3339;
 use minikv_node::drives::ErasureOverview;
-use minikv_proto::control::{Condition, DriveLatency};
+use minikv_proto::control::{BackupHold, Condition, DriveLatency};
 use minikv_service::outbound::dropped::DroppedEvents;
 use serde_json::json;
 
@@ -62,6 +62,21 @@ fn free(facts: &StoreFacts) -> Option<u64> {
 fn problems(facts: &StoreFacts) -> Vec<String> {
     let problems = StoreSummary::new(facts).health.problems.into_iter();
     problems.map(|problem| problem.finding.what).collect()
+}
+
+#[test]
+fn hold_on_several_nodes_is_listed_once_with_its_last_read() {
+    let mut facts = three_nodes();
+    for (node, idle_seconds) in [(1, 90), (3, 5)] {
+        facts.conditions.get_mut(&node).unwrap().holds = vec![BackupHold {
+            id: 7,
+            age_seconds: 100,
+            idle_seconds,
+        }];
+    }
+    let holds = StoreSummary::new(&facts).holds.into_iter();
+    let found = holds.map(|hold| (hold.nodes, hold.idle_seconds));
+    assert_eq!(Vec::from_iter(found), [(vec![1, 3], 5)]);
 }
 
 #[test]
