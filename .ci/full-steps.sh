@@ -164,8 +164,8 @@ step_accidents_pages() { accident_tests --full --jobs 1 bounded_pages: disk_slee
 step accidents-queues full 30 simulator
 step_accidents_queues() { accident_tests --full --jobs 1 delivery_queues: backups:; }
 
-step accidents-schedules full 10 simulator
-step_accidents_schedules() { accident_tests --full backups_scheduled:; }
+step accidents-schedules full 20 simulator
+step_accidents_schedules() { accident_tests --full backups_scheduled: backups_progress:; }
 
 step compose-standby full 3 release
 step_compose_standby() { compat-tests/containers/run.sh --standby "$minikv"; }

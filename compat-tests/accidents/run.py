@@ -20,6 +20,7 @@ TOPICS = [
     "disk_sleep",
     "delivery_queues",
     "backups",
+    "backups_progress",
     "backups_scheduled",
     "backups_unreadable",
     "node_restores",

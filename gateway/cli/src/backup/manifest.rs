@@ -12,6 +12,7 @@ use minikv_node::ClusterVersion;
 use serde::{Deserialize, Serialize};
 
 use super::destination::{BackupDestination, MAX_FILE_BYTES, damaged};
+use super::resume::ResumeState;
 use crate::exit::{Exit, Failure};
 
 /// A backup keeps this format, which older versions can restore, until it needs the next one.
@@ -34,6 +35,9 @@ pub struct Manifest {
     pub alive_ms: u64,
     pub store: BackedUpStore,
     pub pages: Vec<PageFile>,
+    /// Empty in a finished backup.
+    #[serde(default, skip_serializing_if = "ResumeState::is_empty")]
+    pub resume: ResumeState,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -45,7 +49,7 @@ pub struct PageFile {
     pub sha256: String,
     /// File names and lengths of the packs that it references.
     pub packs: Vec<(String, u64)>,
-    /// Total size of its items.
+    /// Total size of its items, except those that an earlier page has too.
     pub bytes: u64,
     /// Items that no node could read.
     pub lost: u64,
@@ -63,6 +67,7 @@ impl Manifest {
             alive_ms: time_ms,
             store,
             pages: Vec::new(),
+            resume: ResumeState::default(),
         }
     }
 

@@ -77,7 +77,8 @@ pub fn items<'a>(
     for item in &page.items {
         by_pack[item.pack as usize].push(item);
     }
-    let packs = stream::iter(page.packs.iter().zip(by_pack));
+    let packs = page.packs.iter().zip(by_pack);
+    let packs = stream::iter(packs.filter(|(_, items)| !items.is_empty()));
     let packs = packs.map(|(pack, items)| unpack(place, &pack.file, items));
     packs.buffered(READ_AHEAD)
 }

@@ -27,7 +27,7 @@ use crate::exit::Failure;
 use crate::output::Output;
 
 /// A backup without a heartbeat for this long is assumed to have been killed.
-const DEAD_AFTER_MS: u64 = 3_600_000;
+const DEAD_AFTER_MS: u64 = 15 * 60_000;
 const PARALLEL: usize = 8;
 
 /// The position of the oldest backup to keep. Incomplete ones do not count, or a run of them would

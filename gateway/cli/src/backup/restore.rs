@@ -16,9 +16,9 @@ use minikv_model::config::Environment;
 use minikv_model::config::sources;
 use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_model::object::etag::unhex;
-use minikv_node::backup::{Restore, RestoreError, RestoreOntoDrives};
+use minikv_node::backup::{DistinctBytes, Restore, RestoreError, RestoreOntoDrives};
 use minikv_node::{ClusterVersion, NodeOptions, StartError};
-use minikv_proto::backup::GroupAt;
+use minikv_proto::backup::{GroupAt, Page};
 use minikv_server::data_dir::{Access, DataDir};
 use minikv_server::keyring;
 
@@ -232,7 +232,10 @@ async fn restore(
         if has_drives {
             return add_rows(&mut restore, source).await.map(|()| true);
         }
-        restore.check_room(source.backup.bytes())?;
+        if restore.check_room(source.backup.bytes()).is_err() {
+            let bytes = distinct_bytes(source).await?;
+            restore.check_room(bytes)?;
+        }
         fill(Target::DataDir(&mut restore), source).await
     };
     let is_whole = match until_stopped(filled, START_OVER).await {
@@ -319,9 +322,38 @@ async fn add_rows(restore: &mut Restore, source: &RestoreSource<'_>) -> Result<(
     Ok(())
 }
 
+/// The size of the backup's data. The manifests of 0.5 and earlier count shared data once per version.
+async fn distinct_bytes(source: &RestoreSource<'_>) -> Result<u64, Failure> {
+    let mut bytes = DistinctBytes::default();
+    let mut pages = pin!(page::read_all(source.place, &source.backup.pages));
+    while let Some((named, page)) = pages.next().await {
+        for item in page?.items {
+            bytes.add(named.space, &item.name, item.len.into());
+        }
+    }
+    Ok(bytes.sum())
+}
+
 enum Target<'a> {
     DataDir(&'a mut Restore),
     Drives(&'a mut RestoreOntoDrives),
+}
+
+impl Target<'_> {
+    /// Removes the items that need not be read, because another version shares them.
+    fn skip_shared(&self, page: &mut Page) -> Result<(), RestoreError> {
+        page.items.dedup_by(|one, other| one.name == other.name);
+        for item in std::mem::take(&mut page.items) {
+            let is_restored = match self {
+                Target::DataDir(restore) => restore.has_item(&item.name)?,
+                Target::Drives(restore) => restore.has_item(&item.name)?,
+            };
+            if !is_restored {
+                page.items.push(item);
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Returns whether all packs were intact.
@@ -342,6 +374,7 @@ async fn fill(mut target: Target<'_>, source: &RestoreSource<'_>) -> Result<bool
             Target::DataDir(restore) => restore.add_rows(named.group, rows).await?,
             Target::Drives(restore) => restore.expect(&rows)?,
         }
+        target.skip_shared(&mut page)?;
         let mut packs = pin!(page::items(place, &page));
         while let Some(unpacked) = packs.try_next().await? {
             bar.inc(unpacked.bytes());

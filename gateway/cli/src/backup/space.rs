@@ -4,13 +4,14 @@
 //! * a pack holds items of only one space, so the index of earlier backups is in memory for only
 //!   1/256 of the store at a time;
 //! * a pack is not reused if the last backup needed less than half of it, so deleted data takes no
-//!   more space than live data.
+//!   more space than live data;
+//! * data that several versions share is copied and counted once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use bytes::Bytes;
 use minikv_admin::http::backups::BackedUpGroup;
+use minikv_base::env::clock;
 use minikv_node::backup::{BackupItemRef, PayloadPiece, live_items_of};
 use minikv_proto::backup::{Pack, Packed, Page, Row};
 use minikv_state::keys::just_after;
@@ -20,30 +21,25 @@ use super::destination::is_damage;
 use super::encryption::join;
 use super::manifest::{PageFile, compress};
 use super::page;
+use super::resume::PackIndex;
+use super::stored::StoredItems;
 use super::take::{EarlierBackups, RunningBackup};
 use crate::exit::{Exit, Failure};
 
-const PACK_BYTES: usize = 16 << 20;
 /// Target number of items per page. A page ends with the row that brings its item count to this
 /// number.
 const PAGE_ITEMS: usize = 4096;
 /// Maximum item names per request. The server returns as many items as fill a MiB.
 const NAMES_ASKED: usize = 1024;
 
-/// The position of an item in a pack.
-#[derive(Clone, Copy)]
-struct Extent {
-    offset: u32,
-    len: u32,
-    crc64: u64,
-}
-
 struct Space<'a> {
     taking: &'a RunningBackup<'a>,
     of: &'a BackedUpGroup,
     space: u16,
     /// The items already in the destination.
-    items: BTreeMap<BackupItemRef, (Rc<Pack>, Extent)>,
+    items: StoredItems,
+    /// Whether all rows of the space have confirmed their items.
+    is_scanned: bool,
     /// Files of intact pages, by their checksum.
     pages: BTreeMap<&'a str, &'a str>,
 }
@@ -59,22 +55,25 @@ pub async fn copy(
         taking,
         of,
         space,
-        items: BTreeMap::new(),
+        items: StoredItems::default(),
+        is_scanned: false,
         pages: BTreeMap::new(),
     };
     copy.learn(earlier).await?;
-    let [mut from, to] = [space, space + 1].map(|at| Bytes::copy_from_slice(&at.to_be_bytes()));
-    let mut digest = 0u128;
-    loop {
-        let answer = taking.source.rows(of, from, to.clone()).await?;
-        digest = digest.wrapping_add(page::digest(&answer.rows));
-        let next = answer.rows.last().map(|last| just_after(&last.key));
-        copy.rows(answer.rows).await?;
-        match next.filter(|_| answer.more_rows) {
-            Some(next) => from = next,
-            None => return Ok(digest),
-        }
+    let (mut from, mut digest) = (Some(first_key(space)), 0u128);
+    while let Some(rows) = copy.next_rows(&mut from).await? {
+        digest = digest.wrapping_add(page::digest(&rows));
+        copy.rows(rows).await?;
     }
+    Ok(digest)
+}
+
+fn first_key(space: u16) -> Bytes {
+    Bytes::copy_from_slice(&space.to_be_bytes())
+}
+
+fn items_of(row: &Row) -> Result<Vec<BackupItemRef>, Failure> {
+    live_items_of(row).map_err(|why| Failure::new(Exit::Failure, why.to_string()))
 }
 
 impl<'a> Space<'a> {
@@ -93,26 +92,32 @@ impl<'a> Space<'a> {
                 read => read?,
             };
             self.pages.insert(&named.sha256, &named.file);
-            let packs: Vec<Rc<Pack>> = page.packs.into_iter().map(Rc::new).collect();
-            for item in page.items {
-                let needed = BackupItemRef {
-                    name: Bytes::copy_from_slice(&item.name),
-                    stamp: item.stamp,
-                };
-                let (offset, len, crc64) = (item.offset, item.len, item.crc64);
-                let pack = packs[item.pack as usize].clone();
-                self.items
-                    .insert(needed, (pack, Extent { offset, len, crc64 }));
+            self.items.learn(page);
+        }
+        for index in earlier
+            .packs
+            .iter()
+            .filter(|at| (at.group, at.space) == own)
+        {
+            match index.page() {
+                Ok(page) => self.items.learn(page),
+                Err(failure) => self.taking.output.warn(&failure),
             }
         }
-        let mut used: BTreeMap<String, u64> = BTreeMap::new();
-        for (pack, extent) in self.items.values() {
-            *used.entry(pack.file.clone()).or_default() += u64::from(extent.len);
-        }
-        self.items.retain(|_, (pack, _)| {
-            earlier.files.get(&pack.file) == Some(&pack.len) && 2 * used[&pack.file] >= pack.len
-        });
+        self.items.forget_unusable(&earlier.files);
         Ok(())
+    }
+
+    /// Reads the rows that start at `from`, and advances it. Both are `None` at the end of the space.
+    async fn next_rows(&self, from: &mut Option<Bytes>) -> Result<Option<Vec<Row>>, Failure> {
+        let Some(first) = from.take() else {
+            return Ok(None);
+        };
+        let to = first_key(self.space + 1);
+        let answer = self.taking.source.rows(self.of, first, to).await?;
+        let last = answer.rows.last().filter(|_| answer.more_rows);
+        *from = last.map(|last| just_after(&last.key));
+        Ok(Some(answer.rows))
     }
 
     async fn rows(&mut self, rows: Vec<Row>) -> Result<(), Failure> {
@@ -120,15 +125,17 @@ impl<'a> Space<'a> {
         while rows.peek().is_some() {
             let (mut page, mut needed) = (Page::default(), BTreeSet::new());
             while let Some(row) = rows.next_if(|_| needed.len() < PAGE_ITEMS) {
-                let more = live_items_of(&row);
-                needed.extend(more.map_err(|why| Failure::new(Exit::Failure, why.to_string()))?);
+                needed.extend(items_of(&row)?);
                 page.rows.push(row);
             }
             for item in &needed {
-                if let Some(piece) = PayloadPiece::parse(&item.name) {
+                if PayloadPiece::parse(&item.name).is_some() {
                     self.taking.manifest.borrow_mut().allow_pieces();
-                    self.reuse_payload(item, piece);
                 }
+                self.items.confirm(item);
+            }
+            if !self.is_scanned && needed.iter().any(|one| self.items.is_in_doubt(&one.name)) {
+                self.confirm_all().await?;
             }
             self.fetch(&needed).await?;
             self.write_page(page, needed).await?;
@@ -136,80 +143,110 @@ impl<'a> Space<'a> {
         Ok(())
     }
 
-    /// Finds a piece within its whole payload, if an earlier backup has copied that.
-    fn reuse_payload(&mut self, item: &BackupItemRef, piece: PayloadPiece) {
-        let whole = BackupItemRef {
-            name: piece.payload_name(),
-            stamp: item.stamp,
-        };
-        if let Some((pack, whole)) = self.items.get(&whole).cloned()
-            && piece.offset.saturating_add(piece.len) <= whole.len
-        {
-            let extent = Extent {
-                offset: whole.offset + piece.offset,
-                len: piece.len,
-                crc64: piece.crc64,
-            };
-            self.items.entry(item.clone()).or_insert((pack, extent));
+    /// Reads all rows of the space in advance. After a rewind, the version whose data the destination
+    /// has comes after its copy, possibly many pages later.
+    async fn confirm_all(&mut self) -> Result<(), Failure> {
+        let mut from = Some(first_key(self.space));
+        while let Some(rows) = self.next_rows(&mut from).await? {
+            for row in &rows {
+                for item in items_of(row)? {
+                    self.items.confirm(&item);
+                }
+            }
         }
+        self.is_scanned = true;
+        Ok(())
     }
 
     /// Writes the items that the destination does not have yet into packs.
     async fn fetch(&mut self, needed: &BTreeSet<BackupItemRef>) -> Result<(), Failure> {
-        let new = needed.iter().filter(|one| !self.items.contains_key(one));
-        let new: Vec<&BackupItemRef> = new.collect();
+        let new = needed.iter().filter(|one| !self.items.has(&one.name));
+        let mut new: Vec<&BackupItemRef> = new.collect();
+        new.dedup_by(|one, other| one.name == other.name);
         let (mut rest, mut asked) = (&new[..], NAMES_ASKED);
         while !rest.is_empty() {
-            let (mut buffers, mut extents, mut offset) = (Vec::new(), Vec::new(), 0);
-            while (offset as usize) < PACK_BYTES && !rest.is_empty() {
+            let (mut buffers, mut packed, mut offset) = (Vec::new(), Vec::new(), 0u32);
+            let (began, mut interrupted) = (clock::now(), None);
+            while !rest.is_empty() && !self.taking.is_pack_full(offset.into(), began.elapsed()) {
                 let names = rest.iter().take(asked).map(|one| one.name.clone());
-                let items = self.taking.source.items(self.of, names.collect()).await?;
+                let items = match self.taking.source.items(self.of, names.collect()).await {
+                    Ok(items) => items,
+                    Err(failure) => {
+                        interrupted = Some(failure);
+                        break;
+                    }
+                };
                 asked = (4 * items.len()).min(NAMES_ASKED);
                 let (answered, later) = rest.split_at(items.len());
                 rest = later;
                 for (item, needed) in items.into_iter().zip(answered) {
                     let Some(bytes) = item.bytes else { continue };
-                    let (len, crc64) = (bytes.len() as u32, item.crc64);
-                    extents.push(((*needed).clone(), Extent { offset, len, crc64 }));
+                    let len = bytes.len() as u32;
+                    packed.push(Packed {
+                        name: needed.name.clone(),
+                        stamp: needed.stamp,
+                        pack: 0,
+                        offset,
+                        len,
+                        crc64: item.crc64,
+                    });
                     buffers.push(bytes);
                     offset += len;
                 }
             }
+            // Even after a failure, so that the next run need not read these items again.
             if !buffers.is_empty() {
                 // Take the buffers, so that only one copy of the pack is in memory during the write.
                 let bytes = join(std::mem::take(&mut buffers));
-                let file = self.taking.write("pack", bytes.into()).await?;
-                let len = offset.into();
-                let pack = Rc::new(Pack { file, len });
-                for (needed, extent) in extents {
-                    self.items.insert(needed, (pack.clone(), extent));
-                }
+                self.write_pack(bytes.into(), packed).await?;
+            }
+            if let Some(failure) = interrupted {
+                return Err(failure);
             }
         }
         Ok(())
     }
 
+    async fn write_pack(&mut self, bytes: Bytes, items: Vec<Packed>) -> Result<(), Failure> {
+        let len = bytes.len() as u64;
+        let file = self.taking.write("pack", bytes).await?;
+        let written = Page {
+            rows: Vec::new(),
+            packs: vec![Pack {
+                file: file.clone(),
+                len,
+            }],
+            items,
+        };
+        let index = PackIndex::new(self.of.group, self.space, file, &written);
+        self.items.add(written);
+        self.taking.note_pack(index).await
+    }
+
     async fn write_page(
-        &self,
+        &mut self,
         mut page: Page,
         needed: BTreeSet<BackupItemRef>,
     ) -> Result<(), Failure> {
-        let (mut numbers, wanted) = (BTreeMap::new(), needed.len());
+        let (mut numbers, wanted, mut new_bytes) = (BTreeMap::new(), needed.len(), 0);
         for needed in needed {
-            let Some((pack, extent)) = self.items.get(&needed) else {
+            let Some((at, is_first_use)) = self.items.use_item(&needed.name) else {
                 continue;
             };
-            let number = numbers.entry(&pack.file).or_insert_with(|| {
-                page.packs.push(Pack::clone(pack));
+            if is_first_use {
+                new_bytes += u64::from(at.len);
+            }
+            let number = numbers.entry(at.pack.file.clone()).or_insert_with(|| {
+                page.packs.push(Pack::clone(&at.pack));
                 page.packs.len() as u32 - 1
             });
             page.items.push(Packed {
                 name: needed.name,
                 stamp: needed.stamp,
                 pack: *number,
-                offset: extent.offset,
-                len: extent.len,
-                crc64: extent.crc64,
+                offset: at.offset,
+                len: at.len,
+                crc64: at.crc64,
             });
         }
         let bytes = compress(&page.encode_to_vec())?;
@@ -219,16 +256,19 @@ impl<'a> Space<'a> {
             None => self.taking.write("page", bytes).await?,
         };
         let packs = page.packs.into_iter().map(|pack| (pack.file, pack.len));
-        self.taking.manifest.borrow_mut().pages.push(PageFile {
+        let named = PageFile {
             group: self.of.group,
             space: self.space,
             file,
             len,
             sha256,
             packs: packs.collect(),
-            bytes: page.items.iter().map(|item| u64::from(item.len)).sum(),
+            bytes: new_bytes,
             lost: (wanted - page.items.len()) as u64,
-        });
+        };
+        let mut manifest = self.taking.manifest.borrow_mut();
+        manifest.resume.finish_page(&named);
+        manifest.pages.push(named);
         Ok(())
     }
 }

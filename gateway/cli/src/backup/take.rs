@@ -15,15 +15,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
+use futures::lock::Mutex;
 use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::{BinaryBytes, ProgressBar, ProgressStyle};
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
-use minikv_node::backup::spaces_of;
+use minikv_node::backup::{HoldRenewal, spaces_of};
 use minikv_service::tenancy::bandwidth::Bandwidth;
 
 use super::destination::{BackupDestination, Files, damaged, is_damage};
 use super::manifest::{self, DATA, FINISHED, Manifest, PageFile, UNFINISHED};
+use super::resume::{self, MIN_PACK_BYTES, PACK_TIME, PackIndex, ResumeState};
 use super::source::BackupSource;
 use super::space;
 use crate::client::CliClient;
@@ -33,7 +35,7 @@ use crate::output::Output;
 
 /// Number of spaces copied concurrently.
 const PARALLEL: usize = 6;
-/// Interval of the heartbeats to the server and the destination.
+/// Interval of the heartbeats to the destination.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of unfinished backups whose files are reused.
 const MAX_RESUMED: usize = 3;
@@ -55,14 +57,20 @@ pub struct RunningBackup<'a> {
     damaged_files: &'a BTreeSet<String>,
     files: Cell<u64>,
     written: Cell<u64>,
+    /// The bytes that the destination takes in `PACK_TIME`.
+    writable_in_time: Cell<u64>,
+    /// The value of `written` from which the unfinished manifest should be written again.
+    next_save: Cell<u64>,
+    /// Held while the unfinished manifest is written.
+    saving: Mutex<()>,
     bar: ProgressBar,
 }
 
 /// The existing contents of the destination.
-#[derive(Default)]
 pub struct EarlierBackups {
     /// Oldest first.
     pub pages: Vec<PageFile>,
+    pub packs: Vec<PackIndex>,
     pub files: Files,
 }
 
@@ -93,8 +101,12 @@ pub async fn run(
         damaged_files,
         files: Cell::default(),
         written: Cell::default(),
+        writable_in_time: Cell::new(u64::MAX),
+        next_save: Cell::default(),
+        saving: Mutex::new(()),
         bar: output.progress_bar(0),
     };
+    taking.manifest.borrow_mut().resume = ResumeState::new(full);
     let copied = until_stopped(taking.while_alive(full), GO_ON).await;
     taking.bar.finish_and_clear();
     taking.source.end().await;
@@ -106,6 +118,7 @@ pub async fn run(
         }
         return Err(failure);
     }
+    manifest.resume = ResumeState::default();
     manifest.pages.sort_by_key(|page| (page.group, page.space));
     manifest.write(place, FINISHED).await?;
     if let Err(failure) = place
@@ -124,25 +137,64 @@ pub async fn run(
 impl RunningBackup<'_> {
     async fn while_alive(&self, full: bool) -> Result<(), Failure> {
         self.note_progress().await?;
-        let server = pin!(regularly(async || self.source.keep().await));
-        let place = pin!(regularly(async || self.note_progress().await));
-        match select(pin!(self.copy(full)), select(server, place)).await {
+        let renewal = HoldRenewal::default();
+        let server = pin!(self.keep_hold(&renewal));
+        let place = pin!(self.send_heartbeats(&renewal));
+        let copy = pin!(renewal.watch(Box::pin(self.copy(full))));
+        match select(copy, select(server, place)).await {
             Either::Left((copied, _)) => copied,
             Either::Right((Either::Left((why, _)) | Either::Right((why, _)), _)) => Err(why),
         }
     }
 
+    async fn keep_hold(&self, renewal: &HoldRenewal) -> Failure {
+        loop {
+            renewal.due().await;
+            if let Err(failure) = self.source.keep().await {
+                return failure;
+            }
+        }
+    }
+
+    async fn send_heartbeats(&self, renewal: &HoldRenewal) -> Failure {
+        loop {
+            clock::sleep(ALIVE_INTERVAL).await;
+            if let Err(failure) = self.note_progress().await {
+                return failure;
+            }
+            renewal.note_heartbeat();
+        }
+    }
+
+    /// Records a pack that no page lists yet, so that the next run can use it if this one is killed.
+    pub async fn note_pack(&self, index: PackIndex) -> Result<(), Failure> {
+        self.manifest.borrow_mut().resume.packs.push(index);
+        if self.written.get() < self.next_save.get() {
+            return Ok(());
+        }
+        self.note_progress().await
+    }
+
+    /// Whether a pack of `len` bytes, which took this long to read, should be written now.
+    pub fn is_pack_full(&self, len: u64, took: Duration) -> bool {
+        len >= self.pack_target() || (len >= MIN_PACK_BYTES && took >= PACK_TIME)
+    }
+
+    fn pack_target(&self) -> u64 {
+        resume::pack_target(self.written.get(), PARALLEL, self.writable_in_time.get())
+    }
+
     async fn note_progress(&self) -> Result<(), Failure> {
+        let interval = resume::save_interval(&self.manifest.borrow(), self.pack_target());
+        self.next_save.set(self.written.get() + interval);
+        let _saving = self.saving.lock().await;
         let mut so_far = self.manifest.borrow().clone();
         so_far.alive_ms = clock::wall_ms();
         so_far.write(self.place, UNFINISHED).await
     }
 
     async fn copy(&self, full: bool) -> Result<(), Failure> {
-        let earlier = match full {
-            true => EarlierBackups::default(),
-            false => self.earlier().await?,
-        };
+        let earlier = self.earlier(full).await?;
         let groups = &self.source.begun.store.groups;
         let spaces = groups.iter().flat_map(|of| {
             let spaces = spaces_of(GroupId(of.group as u16), groups.len() as u16 - 1);
@@ -154,11 +206,17 @@ impl RunningBackup<'_> {
         }
         let copies = stream::iter(spaces).map(async |(of, space)| {
             let digest = space::copy(self, &earlier, of, space).await?;
+            self.manifest
+                .borrow_mut()
+                .resume
+                .finish_space(of.group, space);
             self.bar.inc(1);
             Ok::<_, Failure>((of.group, digest))
         });
         let digests: Vec<_> = copies.buffer_unordered(PARALLEL).try_collect().await?;
         let there = self.place.list(DATA).await?;
+        // A heartbeat that is still being written would outlive the deletion of its manifest.
+        let _saving = self.saving.lock().await;
         let manifest = self.manifest.borrow();
         let mut files = manifest.files();
         match files.find(|(file, len)| there.get(*file) != Some(len)) {
@@ -167,45 +225,85 @@ impl RunningBackup<'_> {
         }
     }
 
-    /// Loads the newest finished backup, and the unfinished ones that began after it.
-    async fn earlier(&self) -> Result<EarlierBackups, Failure> {
+    /// Loads the newest finished backup unless this one is `full`, and takes over the progress of the
+    /// unfinished ones that began after it.
+    async fn earlier(&self, full: bool) -> Result<EarlierBackups, Failure> {
         let newest = manifest::names(self.place, FINISHED).await?.pop();
-        let mut begun = manifest::names(self.place, UNFINISHED).await?;
-        begun.retain(|name| Some(name) > newest.as_ref() && *name != self.manifest.borrow().name);
-        let begun = begun.iter().skip(begun.len().saturating_sub(MAX_RESUMED));
-        let newest = newest.iter().map(|name| (FINISHED, name));
         let mut pages = Vec::new();
-        for (folder, name) in newest.chain(begun.map(|name| (UNFINISHED, name))) {
-            match Manifest::read(self.place, folder, name).await {
-                Ok(earlier) => pages.extend(earlier.pages),
+        if let Some(name) = newest.as_ref().filter(|_| !full) {
+            match Manifest::read(self.place, FINISHED, name).await {
+                Ok(earlier) => pages = earlier.pages,
                 Err(failure) if is_damage(&failure) => self.output.warn(&failure),
                 Err(failure) => return Err(failure),
             }
         }
+        let (runs, ended) = self.unfinished_runs(newest.as_ref()).await?;
         let mut files = self.place.list(DATA).await?;
         files.retain(|file, _| !self.damaged_files.contains(file));
         pages.retain(|page| !self.damaged_files.contains(&page.file));
-        Ok(EarlierBackups { pages, files })
+        let mut state = ResumeState::new(full);
+        state.inherit(runs, &pages, &files);
+        pages.extend(state.pages.iter().cloned());
+        let packs = state.packs.clone();
+        self.manifest.borrow_mut().resume = state;
+        // The manifest of a killed run would keep `prune` from freeing space. This run's replaces it.
+        if !ended.is_empty() {
+            self.note_progress().await?;
+        }
+        for name in ended {
+            if let Err(failure) = self.place.delete(&manifest::file(UNFINISHED, &name)).await {
+                self.output.warn(&failure);
+            }
+        }
+        Ok(EarlierBackups {
+            pages,
+            packs,
+            files,
+        })
+    }
+
+    /// The runs to resume from, oldest first, and the names of the runs that have ended.
+    async fn unfinished_runs(
+        &self,
+        newest: Option<&String>,
+    ) -> Result<(Vec<Manifest>, Vec<String>), Failure> {
+        let mut begun = manifest::names(self.place, UNFINISHED).await?;
+        begun.retain(|name| Some(name) >= newest && *name != self.manifest.borrow().name);
+        let (mut runs, mut ended) = (Vec::new(), Vec::new());
+        while runs.len() < MAX_RESUMED
+            && let Some(name) = begun.pop()
+        {
+            let run = match Manifest::read(self.place, UNFINISHED, &name).await {
+                Err(failure) if is_damage(&failure) => {
+                    self.output.warn(&failure);
+                    continue;
+                }
+                read => read?,
+            };
+            let is_superseded = Some(&name) == newest;
+            if resume::has_ended(&run) {
+                ended.push(name);
+            }
+            if !is_superseded && self.manifest.borrow().resume.can_inherit(&run) {
+                runs.insert(0, run);
+            }
+        }
+        Ok((runs, ended))
     }
 
     /// Writes a new page or pack, and returns its path.
     pub async fn write(&self, kind: &str, bytes: Bytes) -> Result<String, Failure> {
         let number = self.files.replace(self.files.get() + 1);
         let file = format!("{DATA}/{}/{number}.{kind}", self.manifest.borrow().name);
-        self.written.update(|written| written + bytes.len() as u64);
+        let (len, began) = (bytes.len() as u64, clock::now());
         self.place.write(&file, bytes).await?;
+        self.written.update(|written| written + len);
+        if len >= MIN_PACK_BYTES {
+            let writable = resume::writable_in_time(len, began.elapsed());
+            self.writable_in_time.set(writable);
+        }
         let written = BinaryBytes(self.written.get());
         self.bar.set_message(format!("{written} written"));
         Ok(file)
-    }
-}
-
-/// Runs `work` periodically until it fails.
-async fn regularly(work: impl AsyncFn() -> Result<(), Failure>) -> Failure {
-    loop {
-        tokio::time::sleep(ALIVE_INTERVAL).await;
-        if let Err(failure) = work().await {
-            return failure;
-        }
     }
 }
