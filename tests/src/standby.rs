@@ -22,7 +22,7 @@ use minikv_proto::backup::{Answer, Read, Row};
 use minikv_proto::standby::{Compare, Difference};
 use minikv_sim::{Poller, Scope, SimDisk};
 use minikv_state::keys;
-use minikv_state::restored::NewCluster;
+use minikv_state::restored::{NewCluster, RowState, feed_row};
 use minikv_storage::engine::View;
 use minikv_storage::engine::block_cache::BlockCache;
 use minikv_storage::engine::memory::Memory;
@@ -228,9 +228,15 @@ pub async fn matching_hold(disk: &SimDisk, holds: &[HeldRows]) -> Result<usize, 
             if_missing: IfMissing::Fail,
             cache: Arc::new(BlockCache::new(64 << 10)),
         };
-        for row in Memory::open(store).await?.scan(&[], &[]) {
+        let rows = Memory::open(store).await?;
+        for row in rows.scan(&[], &[]) {
             let (key, row) = row?;
             found.insert((group, key), row);
+        }
+        if let Some((key, row)) = feed_row(&rows, RowState::Rewritten)?
+            && found.remove(&(group, key)) != Some(row)
+        {
+            return Err("it has not recorded where the primary's feed ends".into());
         }
     }
     found

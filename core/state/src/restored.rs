@@ -11,11 +11,12 @@ use bytes::Bytes;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::SharedSecret;
 use minikv_proto::row;
-use minikv_storage::engine::EngineError;
+use minikv_storage::engine::{EngineError, View};
 use prost::Message;
 
 use super::form_group::{COUNTER_JUMP, SEQ_JUMP};
 use super::keys::{self, KeyRange};
+use super::read;
 use super::write_set::decode;
 
 pub struct NewCluster {
@@ -93,6 +94,25 @@ impl NewCluster {
         };
         vec![(keys::node(node.id), Some(node.encode_to_vec().into()))]
     }
+}
+
+/// The row that lets event delivery continue across this restore (`read::changes_across_restores`).
+/// `None` if the group has no feed. `rows` are the group's rows, as `NewCluster::row` has rewritten
+/// them or as they were before.
+pub fn feed_row(rows: &dyn View, state: RowState) -> Result<Option<(Bytes, Bytes)>, EngineError> {
+    Ok(read::end_of_feed(rows)?.map(|end| {
+        let ended = match state {
+            RowState::Original => end.incarnation,
+            RowState::Rewritten => end.incarnation.saturating_sub(1),
+        };
+        (keys::restored_feed(ended), end.index.encode_to_vec().into())
+    }))
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum RowState {
+    Original,
+    Rewritten,
 }
 
 fn changed<M: Message + Default>(

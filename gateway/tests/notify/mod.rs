@@ -11,6 +11,7 @@ mod kafka_quota;
 mod manual;
 mod proxy_variables;
 mod rules;
+mod takeover;
 mod tenants;
 
 use std::collections::BTreeMap;

@@ -31,6 +31,13 @@ use crate::group::Group;
 /// The minimum number of changes that each group keeps.
 const KEPT: u64 = 100_000;
 
+/// Whether a reader accepts a position from before a restore.
+#[derive(Clone, Copy)]
+enum Restores {
+    Reject,
+    Cross,
+}
+
 impl Kv {
     /// A token for the current position: every change acknowledged from now on comes after it. The
     /// groups start recording changes at the first call. If the cluster version is too old, returns
@@ -73,6 +80,28 @@ impl Kv {
         filter: &ChangeFilter,
         limit: usize,
     ) -> Result<ChangesPage, ChangesError> {
+        self.read_feeds(Restores::Reject, after, filter, limit)
+            .await
+    }
+
+    /// Like `changes`, for a token that is saved in the store itself, and so is restored with it.
+    #[doc(hidden)]
+    pub async fn changes_across_restores(
+        &self,
+        after: &FeedToken,
+        filter: &ChangeFilter,
+        limit: usize,
+    ) -> Result<ChangesPage, ChangesError> {
+        self.read_feeds(Restores::Cross, after, filter, limit).await
+    }
+
+    async fn read_feeds(
+        &self,
+        restores: Restores,
+        after: &FeedToken,
+        filter: &ChangeFilter,
+        limit: usize,
+    ) -> Result<ChangesPage, ChangesError> {
         let groups = self.router().data_groups()?;
         if !after.is_of(|id| groups.iter().any(|group| group.id == id)) {
             return Err(ChangesError::TooOld);
@@ -80,7 +109,7 @@ impl Kv {
         let share = (limit / groups.len().max(1)).max(1);
         let reads = groups
             .iter()
-            .map(|group| changes_of(group, after.position(group.id), filter, share));
+            .map(|group| changes_of(restores, group, after.position(group.id), filter, share));
         let mut page = ChangesPage {
             changes: Vec::new(),
             next: after.clone(),
@@ -130,12 +159,16 @@ async fn keep_changes(group: &Group, record_uncovered: bool) -> Result<(), KvErr
 }
 
 async fn changes_of(
+    restores: Restores,
     group: &Group,
     from: FeedPosition,
     filter: &ChangeFilter,
     most: usize,
 ) -> Result<FeedPage, ChangesError> {
-    let look = |view: &dyn View| read::changes(view, group.id, from, filter, most);
+    let look = |view: &dyn View| match restores {
+        Restores::Reject => read::changes(view, group.id, from, filter, most),
+        Restores::Cross => read::changes_across_restores(view, group.id, from, filter, most),
+    };
     let mut found = group.query_stale(look).await?;
     if found == FeedRead::Behind {
         // The token comes from a node whose replica is ahead of the local one.

@@ -26,7 +26,7 @@ use minikv_cluster::group::checkpoint::Backpressure;
 use minikv_cluster::raft::types::{mark_of_single_voter, vote_in_unused_term};
 use minikv_drives::{DriveCommandError, known_paths};
 use minikv_proto::backup::{GroupAt, Row};
-use minikv_state::restored::NewCluster;
+use minikv_state::restored::{NewCluster, RowState, feed_row};
 use minikv_storage::drive::{self, Drive, DriveContents};
 use minikv_storage::engine::digest::row_hash;
 use minikv_storage::engine::{Engine, EngineBatch, EngineError};
@@ -414,8 +414,11 @@ impl Restore {
                 index: self.pieces.last_index(group.id).unwrap_or(at.index),
             };
             let engine = &*group.replica.engine;
+            let mut changes = self.new_cluster().own_rows(group.id);
+            let feed = feed_row(&*engine.view(), RowState::Rewritten)?;
+            changes.extend(feed.map(|(key, row)| (key, Some(row))));
             engine.write(EngineBatch {
-                changes: self.new_cluster().own_rows(group.id),
+                changes,
                 ..EngineBatch::default()
             })?;
             start_log_after(log, group.id, engine, last, node).await?;

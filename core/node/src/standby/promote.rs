@@ -16,7 +16,7 @@ use minikv_base::env::Env;
 use minikv_base::env::disk::{Disk, remove_all};
 use minikv_base::ids::GroupId;
 use minikv_proto::standby::{Change, JournalRecord, Promotion, Round};
-use minikv_state::restored::NewCluster;
+use minikv_state::restored::{NewCluster, RowState, feed_row};
 use minikv_storage::engine::digest::delta;
 use minikv_storage::engine::{Engine, View};
 use minikv_storage::log::LogId;
@@ -199,7 +199,12 @@ impl Standby {
             }
         }
         self.append(journal, &mut record).await?;
-        for (key, row) in cluster.own_rows(GroupId(group as u16)) {
+        let feed = feed_row(rows, RowState::Original)?.map(|(key, row)| (key, Some(row)));
+        for (key, row) in cluster
+            .own_rows(GroupId(group as u16))
+            .into_iter()
+            .chain(feed)
+        {
             digest = digest.wrapping_add(delta(&key, None, row.as_deref()));
             record.rows.push(Change { key, row });
         }

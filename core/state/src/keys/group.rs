@@ -28,6 +28,7 @@ const TIME: u8 = 0x13;
 const KEY_INDEX: u8 = 0x15;
 const INDEXED_KEY: u8 = 0x16;
 const HISTORY_START: u8 = 0x17;
+const RESTORED_FEED: u8 = 0x1B;
 
 /// The group itself.
 pub fn the_group() -> Bytes {
@@ -256,6 +257,11 @@ pub fn parse_timer(row_key: &[u8]) -> Option<(u64, u32)> {
 /// The settings and bounds of the group's change feed.
 pub fn feed() -> Bytes {
     Key::new(SPACE, FEED, 0).done()
+}
+
+/// Where the feed of this incarnation ends, if a restore has ended the incarnation.
+pub(crate) fn restored_feed(incarnation: u32) -> Bytes {
+    Key::new(SPACE, RESTORED_FEED, 4).u32(incarnation).done()
 }
 
 /// A change: the n-th that the entry at `index` made.

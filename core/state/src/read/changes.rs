@@ -114,6 +114,40 @@ pub fn changes(
     Ok(FeedRead::Page(page))
 }
 
+/// Like `changes`, but also from a position before a restore, if the restored rows include it. Each
+/// change has the incarnation in which it was made, so that it compares correctly with old tokens.
+pub fn changes_across_restores(
+    view: &dyn View,
+    group: GroupId,
+    from: FeedPosition,
+    filter: &ChangeFilter,
+    max: usize,
+) -> Result<FeedRead, EngineError> {
+    let current = incarnation(view)?.unwrap_or_default();
+    // Where each incarnation since `from` ends. One that ended with a loss of data has no row.
+    let mut ends = Vec::new();
+    for ended in from.incarnation..current {
+        match row::<u64>(view, &keys::restored_feed(ended))? {
+            Some(end) if from.index <= end => ends.push((ended, end)),
+            _ => return changes(view, group, from, filter, max),
+        }
+    }
+    let continued = FeedPosition {
+        incarnation: from.incarnation.max(current),
+        ..from
+    };
+    let mut found = changes(view, group, continued, filter, max)?;
+    if let FeedRead::Page(page) = &mut found {
+        let positions = page.changes.iter_mut().map(|change| &mut change.position);
+        for position in positions.chain([&mut page.next]) {
+            if let Some((ended, _)) = ends.iter().find(|(_, end)| position.index < *end) {
+                position.incarnation = *ended;
+            }
+        }
+    }
+    Ok(found)
+}
+
 fn is_asked_for(change: &row::Change, filter: &ChangeFilter) -> bool {
     let of_bucket = |bucket: BucketId| bucket.0 == change.bucket;
     filter.bucket.is_none_or(of_bucket) && change.key.starts_with(&filter.prefix)

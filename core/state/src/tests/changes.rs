@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use minikv_base::ids::{BucketId, VShard, VersionId};
+use minikv_base::ids::{BucketId, NodeId, VShard, VersionId};
 use minikv_base::types::{
     ChangeCause, ChangeFilter, ChangeKind, FeedPosition, KeyChange, ListItem, ListRequest,
     Versioning,
 };
 use minikv_proto::entry as wire;
 
+use super::golden::check_row;
 use super::model::any_history;
 use super::transactions::{erase, finish, prepare, txn, write};
 use super::world::*;
@@ -18,6 +19,7 @@ use crate::apply_result::{ApplyResult, Done};
 use crate::entry::{Body, crc64};
 use crate::keys;
 use crate::read::{self, FeedPage, FeedRead};
+use crate::restored::{NewCluster, RowState, feed_row};
 
 /// A group that keeps this many changes.
 fn world(limit: u64) -> World {
@@ -401,6 +403,72 @@ fn position_from_a_different_history_is_rejected() {
     let after = end(&w);
     w.put(b, "k", "w");
     assert_eq!(changes(&w, after).len(), 1);
+}
+
+fn restore(w: &mut World) {
+    let cluster = NewCluster {
+        id: 1,
+        node: NodeId(1),
+        now_ms: 0,
+    };
+    let added = feed_row(&w.rows, RowState::Original).unwrap();
+    let group = w.rows.0.get_mut(&keys::the_group()).unwrap();
+    *group = cluster
+        .row(&keys::the_group(), group.clone())
+        .unwrap()
+        .unwrap();
+    assert_eq!(feed_row(&w.rows, RowState::Rewritten).unwrap(), added);
+    w.rows.0.extend(added);
+}
+
+#[test]
+fn restored_feed_row_is_stable() {
+    check_row("restored_feed", keys::restored_feed(2), &701u64);
+}
+
+#[test]
+fn queued_changes_survive_restores_but_not_a_loss_of_data() {
+    let mut w = world(1000);
+    let b = w.bucket(1, Versioning::Off);
+    let (start, all) = (end(&w), ChangeFilter::default());
+    let read_one =
+        |w: &World, from| read::changes_across_restores(&w.rows, GROUP, from, &all, 1).unwrap();
+    let mut made = Vec::new();
+    for key in ["a", "b"] {
+        let before = end(&w);
+        w.put(b, key, "v");
+        w.put(b, key, "w");
+        made.extend(changes(&w, before));
+        let mut primary = w.clone();
+        primary.put(b, "lost", "v");
+        restore(&mut w);
+        w.put(b, "new", "v");
+        assert_eq!(read_one(&w, end(&primary)), FeedRead::TooOld);
+        let restored = FeedPosition {
+            index: end(&w).index - 1,
+            ..end(&w)
+        };
+        made.extend(changes(&w, restored));
+    }
+    assert_eq!(read_from(&w, start, &all, 9), FeedRead::TooOld);
+
+    let (mut from, mut delivered) = (start, Vec::new());
+    while from != end(&w) {
+        let FeedRead::Page(page) = read_one(&w, from) else {
+            panic!("no page at {from:?}");
+        };
+        assert!(page.next > from);
+        delivered.extend(page.changes);
+        from = page.next;
+    }
+    assert_eq!((delivered.len(), delivered), (6, made));
+
+    let incarnation = from.incarnation + 1;
+    w.done(Body::RaiseIncarnation(wire::RaiseIncarnation {
+        incarnation,
+    }));
+    assert_eq!(read_one(&w, start), FeedRead::TooOld);
+    assert_eq!(read_one(&w, from), FeedRead::TooOld);
 }
 
 /// A reader that started before a group existed has seen none of its changes.

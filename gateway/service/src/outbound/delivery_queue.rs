@@ -106,6 +106,7 @@ pub struct DeliveryQueue {
     target: String,
     receiver: Arc<dyn Receiver>,
     early: Option<Arc<dyn EarlyReceiver>>,
+    crosses_restores: bool,
     counts: Arc<DeliveryCounts>,
     state: Mutex<State>,
     woken: Notify,
@@ -150,6 +151,7 @@ impl DeliveryQueue {
             target: target.to_owned(),
             receiver,
             early: None,
+            crosses_restores: false,
             counts,
             state: Mutex::new(state),
             woken: Notify::new(),
@@ -160,6 +162,13 @@ impl DeliveryQueue {
     /// Lets other keys pass one that is stuck.
     pub(crate) fn with_lookahead(mut self, early: Arc<dyn EarlyReceiver>) -> DeliveryQueue {
         self.early = Some(early);
+        self
+    }
+
+    /// Also delivers the changes that were queued when the store was copied for a restore or a
+    /// standby. Otherwise they count as a gap.
+    pub(crate) fn across_restores(mut self) -> DeliveryQueue {
+        self.crosses_restores = true;
         self
     }
 
@@ -242,10 +251,14 @@ impl DeliveryQueue {
 
     /// Returns whether the page was the last one in the feed.
     async fn deliver_page(&self, limit: usize, job: &Job, saving: &Job) -> bool {
-        let page = self
-            .kv
-            .changes(&self.position(), &self.receiver.filter(), limit)
-            .await;
+        let (after, filter) = (self.position(), self.receiver.filter());
+        let page = if self.crosses_restores {
+            self.kv
+                .changes_across_restores(&after, &filter, limit)
+                .await
+        } else {
+            self.kv.changes(&after, &filter, limit).await
+        };
         // A rule for changes in this page may have been added since the last refresh.
         match self.receiver.refresh().await {
             Ok(false) => {}
