@@ -42,6 +42,10 @@ pub struct PrimaryLink {
     /// Requests fail after this many more.
     pub requests_left: Option<u64>,
     pub delay: Duration,
+    /// The additional time that a response with object data takes.
+    pub data_delay: Duration,
+    /// Bytes keep arriving during a delay.
+    pub is_trickling: bool,
     pub edit_difference: Option<fn(&Compare, &mut Difference)>,
     pub edit_answer: Option<fn(&mut Answer)>,
     pub keyring_fails: bool,
@@ -142,6 +146,10 @@ impl Primary for SimPrimary {
     fn read(&self, hold: u64, read: Read) -> PrimaryReply<'_, Answer> {
         self.call(move |node| async move {
             let mut answer = node.read_backup(hold, read).await?;
+            let delay = self.link.lock().data_delay;
+            if !answer.items.is_empty() && !delay.is_zero() {
+                clock::sleep(delay).await;
+            }
             if let Some(edit) = self.link.lock().edit_answer {
                 edit(&mut answer);
             }
@@ -199,6 +207,10 @@ impl Primary for SimPrimary {
 
     fn report<'a>(&'a self, _: &'a StandbyStatus) -> PrimaryReply<'a, ()> {
         Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn received_bytes(&self) -> u64 {
+        u64::from(self.link.lock().is_trickling) * clock::now().nanos()
     }
 }
 

@@ -206,3 +206,25 @@ fn unreadable_object_does_not_fill_the_standby_permanently() {
         assert_eq!(sites.standby.status().missing_items, 0);
     });
 }
+
+#[test]
+fn last_round_repairs_the_damage_that_it_finds_or_reports_it() {
+    run(1, async {
+        let mut sites = Sites::following(0).await;
+        flip(&sites.disk, &locate(&sites.disk, &content(1, 64)));
+        let report = sites.standby.last_round(&sites.primary).await.unwrap();
+        assert_eq!((report.items, sites.standby.status().missing_items), (1, 0));
+        sites.take_over().await.read_all(0..2).await;
+
+        sites.store.put_all(2..3).await;
+        sites.round().await;
+        flip(&sites.disk, &locate(&sites.disk, &content(2, 64)));
+        sites.primary.link.lock().edit_answer = Some(|answer| {
+            for item in &mut answer.items {
+                (item.bytes, item.crc64) = (None, 0);
+            }
+        });
+        sites.standby.last_round(&sites.primary).await.unwrap();
+        assert_eq!(sites.standby.status().missing_objects, ["bucket/2"]);
+    });
+}

@@ -3,6 +3,7 @@
 
 mod crashes;
 mod damage;
+mod first_copy;
 mod holds;
 mod lineage;
 mod promotion_rules;

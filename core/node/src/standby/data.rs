@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::try_join_all;
+use minikv_base::env::clock;
 use minikv_base::ids::PayloadId;
 use minikv_cluster::store::items_of;
 use minikv_proto::backup::Read;
@@ -16,12 +17,13 @@ use minikv_state::read;
 use minikv_storage::engine::View;
 use minikv_storage::engine::location_key::LocationKey;
 use minikv_storage::log::LogItem;
+use prost::Message;
 
 use super::primary::HeldGroup;
+use super::read_window::MAX_READS;
 use super::{PrimaryError, RoundReport, Standby, StandbyError};
 use crate::backup::{PayloadPiece, write_items};
 
-const CONCURRENT_READS: usize = 8;
 /// Limits the data that recovery scans after a crash.
 const CHECKPOINT_BYTES: u64 = 256 << 20;
 
@@ -33,7 +35,7 @@ impl Standby {
         items: &[LogItem],
         report: &mut RoundReport,
     ) -> Result<Vec<LogItem>, StandbyError> {
-        let shares = items.chunks(items.len().div_ceil(CONCURRENT_READS).max(1));
+        let shares = items.chunks(items.len().div_ceil(MAX_READS).max(1));
         let fetches: Vec<_> = shares
             .map(|share| self.fetch_in_order(held, share))
             .collect();
@@ -55,6 +57,22 @@ impl Standby {
         Ok(unreadable)
     }
 
+    /// Like `fetch`, for items of any of these groups. Also returns those of other groups.
+    pub(super) async fn fetch_from(
+        &self,
+        groups: &[HeldGroup<'_>],
+        mut items: Vec<LogItem>,
+        report: &mut RoundReport,
+    ) -> Result<Vec<LogItem>, StandbyError> {
+        for held in groups {
+            let wanted: Vec<_> = items
+                .extract_if(.., |item| u32::from(item.group().0) == held.at.group)
+                .collect();
+            items.extend(self.fetch(held, &wanted, report).await?);
+        }
+        Ok(items)
+    }
+
     /// Returns the stored bytes and the unreadable items.
     async fn fetch_in_order(
         &self,
@@ -64,13 +82,17 @@ impl Standby {
         let (mut stored, mut unreadable) = (0, Vec::new());
         while !wanted.is_empty() {
             let items = wanted.iter().map(name_of).collect();
-            let received = held
+            // Held until the response is stored, so that a failure of the next read cannot discard it.
+            let slot = self.window.begin().await?;
+            let began = clock::now();
+            let response = held
                 .read(Read {
                     items,
                     ..Read::default()
                 })
-                .await?
-                .items;
+                .await?;
+            let (size, took) = (response.encoded_len(), began.elapsed());
+            let received = response.items;
             let split = wanted
                 .split_at_checked(received.len())
                 .filter(|_| !received.is_empty());
@@ -96,6 +118,7 @@ impl Standby {
             if !intact.is_empty() {
                 write_items(&self.storage, self.dir(), intact).await?;
             }
+            self.window.end(slot, size, took);
             wanted = rest;
         }
         Ok((stored, unreadable))

@@ -18,6 +18,7 @@ use minikv_storage::engine::native::Native;
 use minikv_storage::engine::repair::ScrubPosition;
 use minikv_storage::engine::run_store::IfMissing;
 
+use super::read_window::ReadWindow;
 use super::references::{self, ReferenceIndex};
 use super::{StandbyError, StandbyStatus, marker, round};
 use crate::background::Compaction;
@@ -37,6 +38,7 @@ pub struct Standby {
     pub(super) compaction: Compaction,
     pub(super) scrub_positions: Vec<ScrubPosition>,
     pub(super) min_pause: Duration,
+    pub(super) window: ReadWindow,
     merging: Option<task::JoinHandle<()>>,
     _lock: Box<dyn DirLock>,
 }
@@ -87,6 +89,7 @@ impl Standby {
             compaction: Compaction::new(&storage.log),
             scrub_positions: Vec::new(),
             min_pause: round::MIN_PAUSE,
+            window: ReadWindow::new(),
             merging: Some(task::spawn_thread("merge", storage.merger.clone().run())),
             _lock: lock,
             options,
@@ -124,13 +127,18 @@ impl Standby {
 
     /// Fails unless the rows and the reference index are those of the last round.
     pub(super) fn check_rows(&self) -> Result<(), StandbyError> {
-        let Some(round) = &self.marker.round else {
-            return Ok(());
+        let is_consistent = match &self.marker.round {
+            Some(round) => {
+                let mut groups = self.groups.iter().zip(&round.groups);
+                groups.all(|(rows, at)| at.digest[..] == rows.digest().to_le_bytes())
+                    && self.references.is_of_round(round.number)
+            }
+            // The first copy finds its data through the references of the rows that it has.
+            None => {
+                self.references.is_of_round(0) || self.groups.iter().all(|rows| rows.digest() == 0)
+            }
         };
-        let mut groups = self.groups.iter().zip(&round.groups);
-        if groups.all(|(rows, at)| at.digest[..] == rows.digest().to_le_bytes())
-            && self.references.is_of_round(round.number)
-        {
+        if is_consistent {
             return Ok(());
         }
         Err(StandbyError::Damaged(

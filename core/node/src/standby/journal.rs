@@ -1,10 +1,11 @@
-//! The journal: a mirrored file with all row changes of one round, or of the promotion.
+//! The journal: a mirrored file with all row changes of one round, of one step of the first copy, or
+//! of the promotion.
 //!
 //! ```text
 //!   append records ─ fsync ─ the marker gets its length (the commit) ─ apply ─ checkpoint ─ the marker drops the length
 //! ```
 //! Always true:
-//! * no row changes before the commit, and the commit follows all data of the round;
+//! * no row changes before the commit, and the commit of a round follows all of its data;
 //! * a record sets rows whatever their old values, so it can be applied again;
 //! * only one record is in memory at a time.
 
@@ -34,6 +35,9 @@ pub(super) struct Journal {
     copies: Vec<Arc<dyn File>>,
     /// Lowering it discards the later records.
     pub len: u64,
+    /// Its length after the last complete page of rows. Later records may split a row from its
+    /// references.
+    pub page_end: u64,
 }
 
 impl Journal {
@@ -97,7 +101,11 @@ impl Standby {
                 .open(&self.dir().join(name), Open::CreateNew)
         };
         let copies = COPIES.into_iter().map(create).collect::<Result<_, _>>()?;
-        Ok(Journal { copies, len: 0 })
+        Ok(Journal {
+            copies,
+            len: 0,
+            page_end: 0,
+        })
     }
 
     pub(super) fn remove_unneeded_journal(&self) -> Result<(), StandbyError> {
@@ -142,11 +150,12 @@ impl Standby {
         }
     }
 
-    /// Commits and applies the journal. `round` describes the resulting rows.
+    /// Commits and applies the journal. `round` describes the resulting rows, unless they are part
+    /// of the first copy.
     pub(super) async fn commit(
         &mut self,
         journal: &Journal,
-        round: Round,
+        round: Option<Round>,
         promotion: Option<Promotion>,
     ) -> Result<(), StandbyError> {
         self.storage.store.checkpoint_places().await?;
@@ -156,7 +165,7 @@ impl Standby {
         self.storage.disk.sync_dir(self.dir()).await?;
         self.check_space_to_apply(journal.len)?;
         self.marker.journal_len = Some(journal.len);
-        (self.marker.round, self.marker.promotion) = (Some(round), promotion);
+        (self.marker.round, self.marker.promotion) = (round, promotion);
         self.apply_journal().await
     }
 
@@ -174,7 +183,14 @@ impl Standby {
                 opened => copies.push(opened?),
             }
         }
-        let (journal, mut offset) = (Journal { copies, len }, 0);
+        let (journal, mut offset) = (
+            Journal {
+                copies,
+                len,
+                page_end: len,
+            },
+            0,
+        );
         while let Some(record) = journal.read(&mut offset)? {
             let unknown = || StandbyError::Damaged(format!("{FILE} names an unknown group"));
             let rows = self.groups.get(record.group as usize).ok_or_else(unknown)?;
@@ -213,6 +229,7 @@ mod tests {
         Journal {
             copies: vec![file],
             len: GOLDEN.len() as u64,
+            page_end: 0,
         }
         .read(&mut 0)
     }

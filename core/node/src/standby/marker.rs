@@ -18,6 +18,8 @@ pub(super) const COPIES: [&str; 2] = ["minikv-standby", "minikv-standby.twin"];
 pub(super) const DRAFT: &str = "minikv-standby.new";
 /// Also the format of the journal and the reference index.
 const FORMAT: u32 = 1;
+/// Until the first round is complete. Version 0.5 would assume that the data of all rows is stored.
+const FIRST_COPY_FORMAT: u32 = 2;
 
 fn file_in(dir: &Path) -> MirroredFile {
     MirroredFile::new(dir, COPIES[0], *b"minikvSB")
@@ -41,11 +43,11 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Marker>, Standb
         MirroredRead::Intact { mut bodies, .. } => bodies.swap_remove(0),
     };
     let file = dir.join(COPIES[0]).display().to_string();
-    if body.format > FORMAT {
+    if body.format > FIRST_COPY_FORMAT {
         return Err(EngineError::Newer {
             file,
             found: body.format,
-            known: FORMAT,
+            known: FIRST_COPY_FORMAT,
         }
         .into());
     }
@@ -56,8 +58,13 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Marker>, Standb
 }
 
 pub(super) async fn write(disk: &dyn Disk, dir: &Path, marker: &Marker) -> io::Result<()> {
+    let format = if marker.round.is_some() {
+        FORMAT
+    } else {
+        FIRST_COPY_FORMAT
+    };
     file_in(dir)
-        .write(disk, FORMAT, &marker.encode_to_vec())
+        .write(disk, format, &marker.encode_to_vec())
         .await
 }
 
@@ -167,8 +174,27 @@ mod tests {
         let disk = minikv_sim::SimDisk::new(1);
         disk.plant(dir.join(COPIES[1]), golden).unwrap();
         assert_eq!(read(&disk, dir).unwrap(), Some(marker));
-        disk.plant(dir.join(COPIES[0]), &file_in(dir).encode(FORMAT + 1, &[]))
-            .unwrap();
+        disk.plant(
+            dir.join(COPIES[0]),
+            &file_in(dir).encode(FIRST_COPY_FORMAT + 1, &[]),
+        )
+        .unwrap();
         assert!(read(&disk, dir).is_err());
+    }
+
+    #[test]
+    fn unfinished_first_copy_has_format_2() {
+        minikv_sim::run(1, async {
+            let marker = Marker {
+                id: 1,
+                ..Marker::default()
+            };
+            let (disk, dir) = (minikv_sim::SimDisk::new(1), Path::new("/data"));
+            disk.create_dir_all(dir).unwrap();
+            write(&disk, dir, &marker).await.unwrap();
+            let written = disk.contents(dir.join(COPIES[0])).unwrap();
+            assert_eq!(written[..], include_bytes!("golden/marker_v2")[..]);
+            assert_eq!(read(&disk, dir).unwrap(), Some(marker));
+        });
     }
 }

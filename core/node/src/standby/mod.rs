@@ -6,14 +6,15 @@
 //! ```text
 //!   directory   opening and closing;  marker: the durable state, and the status
 //!   round       the steps of a round;  lineage: whether the primary is still the same store
-//!   rows, data  fetching from the `primary`
+//!   first_copy  the first round, which keeps its progress
+//!   rows, data  fetching from the `primary`;  read_window: how much at once
 //!   journal     changes the rows of all groups atomically
 //!   references  which rows need each item, and freeing the others
 //!   verify      finding missing and damaged data
 //!   promote     turns the directory into a store
 //! ```
-//! Always true: once the journal is applied, the rows are exactly those of one hold, and every item
-//! that they need is stored or listed as missing.
+//! Always true: after the first round, and once the journal is applied, the rows are exactly those of
+//! one hold, and every item that they need is stored or listed as missing.
 //!
 //! Elsewhere: the primary's side (`backup::compare`), the rationale (`docs/internals/decisions/standby.md`).
 //! All calls may block on a real disk.
@@ -21,11 +22,13 @@
 mod data;
 mod directory;
 mod error;
+mod first_copy;
 mod journal;
 mod lineage;
 mod marker;
 mod primary;
 mod promote;
+mod read_window;
 mod references;
 mod round;
 mod rows;
@@ -38,3 +41,4 @@ pub use marker::{StandbyStatus, is_standby};
 pub use primary::{Primary, PrimaryError, PrimaryReply};
 pub use promote::{PromoteOptions, promote};
 pub use round::RoundReport;
+pub use verify::VerifyReport;

@@ -13,6 +13,7 @@ use super::StandbyStatus;
 use crate::backup::BackupPoint;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A failed request. It ends the round, and the next round tries again.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -42,12 +43,34 @@ pub trait Primary: Send + Sync {
     fn save_keyring(&self) -> PrimaryReply<'_, ()>;
     /// Reports the outcome of a round that advanced the counter.
     fn report<'a>(&'a self, status: &'a StandbyStatus) -> PrimaryReply<'a, ()>;
+    /// The bytes of responses to `read` and `compare` that have arrived so far, complete or not.
+    fn received_bytes(&self) -> u64;
 }
 
 /// Limits a request, so that a dead connection cannot stop the follower.
 pub(super) async fn in_time<T>(reply: PrimaryReply<'_, T>) -> Result<T, PrimaryError> {
     let silent = |_| PrimaryError("the primary did not respond within two minutes".to_owned());
     clock::timeout(TIMEOUT, reply).await.map_err(silent)?
+}
+
+/// Like `in_time`, for a large response: only silence counts, however slow the link is.
+pub(super) async fn until_silent<T>(
+    primary: &dyn Primary,
+    mut reply: PrimaryReply<'_, T>,
+) -> Result<T, PrimaryError> {
+    let mut heard_at = clock::now();
+    while heard_at.elapsed() < TIMEOUT {
+        let before = primary.received_bytes();
+        if let Ok(result) = clock::timeout(CHECK_INTERVAL, &mut reply).await {
+            return result;
+        }
+        if primary.received_bytes() > before {
+            heard_at = clock::now();
+        }
+    }
+    Err(PrimaryError(
+        "the primary sent nothing for two minutes".to_owned(),
+    ))
 }
 
 /// One group of the primary, as of a hold.
@@ -69,6 +92,6 @@ impl<'a> HeldGroup<'a> {
 
     pub async fn read(&self, mut read: Read) -> Result<Answer, PrimaryError> {
         (read.group, read.node) = (self.at.group, self.at.node);
-        in_time(self.primary.read(self.hold, read)).await
+        until_silent(self.primary, self.primary.read(self.hold, read)).await
     }
 }

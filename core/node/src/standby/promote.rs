@@ -169,7 +169,7 @@ impl Standby {
             cluster: Bytes::copy_from_slice(&cluster.id.to_be_bytes()),
             time_ms: cluster.now_ms,
         };
-        self.commit(&journal, round, Some(promotion)).await
+        self.commit(&journal, Some(round), Some(promotion)).await
     }
 
     /// Returns the digest that the group will have.

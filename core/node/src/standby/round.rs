@@ -20,6 +20,7 @@ use minikv_proto::standby::{Compare, Round, Track, compare::Method};
 use super::journal::Journal;
 use super::marker::shortened;
 use super::primary::{HeldGroup, in_time};
+use super::read_window::ReadWindow;
 use super::{Primary, Standby, StandbyError, StandbyStatus};
 use crate::backup::{BackupPoint, HoldRenewal};
 
@@ -92,6 +93,23 @@ impl Standby {
             }
             outcome
         })
+    }
+
+    /// A round and a step of verification, for a follower that then exits. A second round fetches
+    /// what is damaged, so that the status tells whether the standby can be promoted.
+    pub async fn last_round(&mut self, primary: &dyn Primary) -> Result<RoundReport, StandbyError> {
+        let (began, mut report) = (clock::now(), self.round(primary).await?);
+        self.verify().await?;
+        if self.marker.missing_items > 0 {
+            let repair = self.round(primary).await?;
+            report.rows += repair.rows;
+            report.items += repair.items;
+            report.bytes += repair.bytes;
+            report.freed_items += repair.freed_items;
+            report.scanned_groups += repair.scanned_groups;
+            report.took = began.elapsed();
+        }
+        Ok(report)
     }
 
     /// Saves the marker, with the error if there is one.
@@ -168,7 +186,12 @@ impl Standby {
         self.save().await?;
         in_time(primary.save_keyring()).await?;
         self.open_groups().await?;
-        let (mut journal, groups) = (self.begin_journal()?, HeldGroup::all(primary, point));
+        self.window = ReadWindow::new();
+        let groups = HeldGroup::all(primary, point);
+        if self.marker.round.is_none() {
+            self.first_copy(&groups, report).await?;
+        }
+        let mut journal = self.begin_journal()?;
         for held in &groups {
             self.copy_group(held, &mut journal, report).await?;
         }
@@ -178,23 +201,22 @@ impl Standby {
             cluster_version: point.version.0,
             groups: point.groups.clone(),
         };
-        self.commit(&journal, round, None).await?;
+        self.commit(&journal, Some(round), None).await?;
         self.repair_missing(&groups, report).await?;
         Ok(journal)
     }
 
     async fn clean_up(&mut self, is_full: bool) -> Result<(), StandbyError> {
         self.remove_unneeded_journal()?;
-        // If unreferenced data stayed, no later round might fit, whatever the primary deletes. The
-        // first copy is too expensive to discard.
-        if is_full && self.marker.round.is_some() && self.marker.journal_len.is_none() {
+        // If unreferenced data stayed, no later round might fit, whatever the primary deletes.
+        if is_full && self.marker.journal_len.is_none() {
             self.free(None).await?;
             self.compact(Duration::ZERO).await?;
         }
         Ok(())
     }
 
-    async fn compact(&mut self, round_time: Duration) -> Result<(), StandbyError> {
+    pub(super) async fn compact(&mut self, round_time: Duration) -> Result<(), StandbyError> {
         let deadline = clock::now() + round_time.max(COMPACTION_TIME);
         for damaged in self
             .compaction

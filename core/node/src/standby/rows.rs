@@ -17,7 +17,7 @@ use minikv_storage::engine::{Engine, EngineError, View};
 use minikv_storage::log::LogItem;
 
 use super::journal::{Journal, RECORD_CHANGES};
-use super::primary::{HeldGroup, in_time};
+use super::primary::{HeldGroup, until_silent};
 use super::references::{missing, reference};
 use super::{PrimaryError, RoundReport, Standby, StandbyError};
 use crate::backup::{item_named, needed_by};
@@ -165,7 +165,8 @@ impl GroupCopy<'_> {
                 from: from.clone(),
                 method: Some(since.map_or(Method::Ranges(Ranges { ranges }), Method::Since)),
             };
-            let difference = in_time(self.held.primary.compare(request)).await?;
+            let primary = self.held.primary;
+            let difference = until_silent(primary, primary.compare(request)).await?;
             if difference.untracked || difference.to <= from {
                 return Ok(false);
             }
@@ -178,6 +179,7 @@ impl GroupCopy<'_> {
                 }
             }
             self.flush().await?;
+            self.journal.page_end = self.journal.len;
             from = next;
         }
         Ok(self.held.at.digest[..] == digest.to_le_bytes())
@@ -194,7 +196,10 @@ impl GroupCopy<'_> {
         for item in before.symmetric_difference(&after) {
             let is_added = after.contains(item);
             self.record.references.push(reference(item, &key, is_added));
-            self.needed.extend(is_added.then_some(*item));
+            // The first copy fetches its data after all rows.
+            if is_added && self.standby.marker.round.is_some() {
+                self.needed.insert(*item);
+            }
             if self.record.references.len() >= RECORD_CHANGES {
                 self.flush().await?;
             }

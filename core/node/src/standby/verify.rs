@@ -14,7 +14,7 @@ use minikv_base::types::KvError;
 use minikv_cluster::store::ReadItemError;
 use minikv_state::read;
 use minikv_storage::engine::repair::ScrubPosition;
-use minikv_storage::engine::{Engine, EngineError};
+use minikv_storage::engine::{Engine, EngineError, View};
 use minikv_storage::log::{LogItem, SegmentFault};
 
 use super::marker::shortened;
@@ -30,6 +30,13 @@ const ITEM_COST: u64 = 4 << 10;
 const MAX_STEP_TIME: Duration = Duration::from_secs(30);
 const MAX_NAMED_OBJECTS: usize = 10;
 
+#[derive(Clone, Copy, Debug, Default)]
+pub struct VerifyReport {
+    /// Objects and upload parts.
+    pub objects: u64,
+    pub read_bytes: u64,
+}
+
 fn step_bytes(total: u64) -> u64 {
     (total / STEPS_PER_PASS).max(MIN_STEP_BYTES)
 }
@@ -40,7 +47,7 @@ impl Standby {
         Box::pin(async move {
             let verified = async {
                 self.apply_journal().await?;
-                self.verify_rows().await?;
+                self.verify_rows(step_bytes).await?;
                 self.verify_segments().await?;
                 self.verify_items().await?;
                 self.checkpoint_missing().await
@@ -50,14 +57,57 @@ impl Standby {
         })
     }
 
-    async fn verify_rows(&mut self) -> Result<(), StandbyError> {
+    /// Lists all missing data, for the next round to fetch. `deep` also reads every byte.
+    /// `on_progress` receives the totals so far.
+    pub fn verify_all<'a>(
+        &'a mut self,
+        deep: bool,
+        on_progress: &'a (dyn Fn(VerifyReport) + Sync),
+    ) -> BoxFuture<'a, Result<VerifyReport, StandbyError>> {
+        Box::pin(async move {
+            if self.marker.round.is_none() {
+                return Err(StandbyError::NoCompleteRound);
+            }
+            let mut report = VerifyReport::default();
+            if deep {
+                self.scrub_positions.clear();
+                self.verify_rows(|_| u64::MAX).await?;
+            }
+            for rows in &self.groups {
+                for found in rows.scan(&[], &[]) {
+                    let (key, row) = found?;
+                    report.objects += read::contents_of_row(&key, row)?.len() as u64;
+                }
+                on_progress(report);
+            }
+            let mut cursor = Bytes::new();
+            while deep && let Some(items) = self.references.page(REFERENCED, &mut cursor)? {
+                for item in items {
+                    match self.read_intact(item).await? {
+                        Some(bytes) => report.read_bytes += bytes.len() as u64,
+                        None => self.references.set_missing(&item, true)?,
+                    }
+                }
+                on_progress(report);
+                self.end_page().await?;
+            }
+            self.repair_missing(&[], &mut RoundReport::default())
+                .await?;
+            self.find_missing().await?;
+            self.save().await?;
+            Ok(report)
+        })
+    }
+
+    /// `budget` gives the bytes to read from a store of some size.
+    async fn verify_rows(&mut self, budget: fn(u64) -> u64) -> Result<(), StandbyError> {
         let mut stores = vec![self.storage.store.places.store(), self.references.0.store()];
         stores.extend(self.groups.iter().map(|rows| rows.store()));
         self.scrub_positions
             .resize(stores.len(), ScrubPosition::default());
         for (store, position) in stores.into_iter().zip(&mut self.scrub_positions) {
             store.check_files();
-            let mut left = step_bytes(2 * store.set().info().bytes);
+            let mut left = budget(2 * store.set().info().bytes);
             while left > 0 {
                 let Some(bytes) = store.scrub_next(position) else {
                     *position = ScrubPosition::default();
@@ -171,12 +221,7 @@ impl Standby {
                     lacking.push(*item);
                 }
             }
-            for held in groups {
-                let wanted: Vec<_> = lacking
-                    .extract_if(.., |item| u32::from(item.group().0) == held.at.group)
-                    .collect();
-                lacking.extend(self.fetch(held, &wanted, report).await?);
-            }
+            let mut lacking = self.fetch_from(groups, lacking, report).await?;
             lacking.sort_unstable();
             for item in items
                 .iter()
