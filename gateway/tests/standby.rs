@@ -3,7 +3,7 @@
 //! Elsewhere: kills, full disks, damage and clusters (`compat-tests/accidents/test_standby.py`).
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::Path;
 use std::process::Command;
 
@@ -210,14 +210,77 @@ fn other_commands_leave_a_standby_untouched() {
         "restore vault",
         "recover --accept-loss",
         "key rotate",
-        "export demo out --stopped",
         "drive snapshot restore --drives d",
         "credentials show",
-        "verify",
     ] {
         sites.rejects(&format!("{command} --data-dir copy"), 5, "is a standby");
     }
+    sites.prints("export demo out --stopped --data-dir copy", "written");
     assert_eq!(state(), before);
+}
+
+/// Changes a byte of the first copy of this text in the standby's log.
+fn corrupt(sites: &Sites, text: &str) {
+    let found = files(&sites.dir().join("copy/log"))
+        .into_iter()
+        .find_map(|path| {
+            path.file_name()?.to_str()?.strip_prefix("blob")?;
+            let bytes = fs::read(&path).unwrap();
+            let at = bytes
+                .windows(text.len())
+                .position(|window| window == text.as_bytes())?;
+            Some((path, at as u64))
+        });
+    let (path, at) = found.unwrap();
+    let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+    file.write_all_at(b"#", at).unwrap();
+}
+
+#[test]
+fn stopped_standby_can_be_verified_and_exported_and_then_follows_again() {
+    let sites = Sites::new();
+    let primary = sites.start("");
+    let follow = sites.follow(&primary);
+    let read = |path| fs::read_to_string(sites.dir().join(path)).unwrap();
+    for name in ["first", "second"] {
+        fs::write(sites.dir().join("in"), format!("{name} content")).unwrap();
+        sites.ok(&format!("put demo/{name} in"));
+    }
+    sites.ok(&follow);
+    sites.prints("verify --data-dir copy", "no damage");
+    sites.prints("verify --deep --data-dir copy", "read and checked");
+
+    corrupt(&sites, "first content");
+    sites.rejects("verify --deep --data-dir copy", 1, "run the follower");
+    sites.prints("status --data-dir copy", "demo/first");
+    sites.rejects("export demo out --stopped --data-dir copy", 1, "demo/first");
+    assert_eq!(read("out/second"), "second content");
+    sites.ok(&follow);
+    sites.prints("verify --deep --data-dir copy", "no damage");
+
+    // The last update finds this damage itself.
+    corrupt(&sites, "second content");
+    sites.ok(&follow);
+    drop(primary);
+    sites.ok("export demo all --stopped --data-dir copy");
+    assert_eq!(read("all/first"), "first content");
+    assert_eq!(read("all/second"), "second content");
+    sites.prints(PROMOTE, "start it");
+}
+
+#[test]
+fn follower_keeps_to_its_bandwidth() {
+    let sites = Sites::new();
+    let primary = sites.start("");
+    let follow = sites.follow(&primary);
+    sites.rejects(&format!("{follow} --bandwidth 100"), 2, "minimum");
+    sites.rejects("restore vault --bandwidth 1MB/s", 2, "--bandwidth");
+    fs::write(sites.dir().join("in"), vec![7; 400 << 10]).unwrap();
+    sites.ok("put demo/large in");
+    let report = sites.ok(&format!("{follow} --bandwidth 100KiB/s --json"));
+    let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+    // The first second's worth passes at once.
+    assert!(report["duration_ms"].as_u64().unwrap() >= 2900, "{report}");
 }
 
 #[test]

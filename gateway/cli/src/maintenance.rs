@@ -3,6 +3,8 @@
 //!
 //! Always true: interrupting a command does not stop the task, and running the command again
 //! reattaches to it.
+//!
+//! Elsewhere: verifying a standby, which has no server (`standby::verify`).
 
 use std::time::Duration;
 
@@ -10,12 +12,13 @@ use clap::Args;
 use http::Method;
 use indicatif::{ProgressBar, ProgressStyle};
 use minikv_admin::http::maintenance::{Damage, Upkeep};
-use minikv_model::config::Environment;
+use minikv_model::config::{Environment, sources};
 
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::output::Output;
+use super::standby;
 use super::status::size;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -28,6 +31,8 @@ Examples:
   # Also read and check every byte
   minikv verify --deep
   minikv verify --deep --json | jq .damage
+  # Check a standby whose follower has stopped
+  minikv verify --deep --data-dir /srv/minikv
 
 Checks only the node that you connect to, and its drives. The exit code is 1 if any data is corrupt or missing, or a drive is offline; `minikv repair` repairs data that has \
 another copy. If you interrupt the command, the check continues on the server; run the command again to see its progress.")]
@@ -67,14 +72,19 @@ pub struct CompactArgs {
 
 pub async fn verify(args: VerifyArgs, output: Output) -> Result<(), Failure> {
     let task = if args.deep { "verify-deep" } else { "verify" };
-    let done = finish(task, &args.target, output).await?;
+    let (done, fix) = if standby::local::selected_by(&args.target)?.is_some() {
+        let dir = sources::data_dir(args.target.data_dir.as_deref(), &Environment::of_process())?;
+        Box::pin(standby::verify::run(&dir, args.deep, output)).await?
+    } else {
+        (finish(task, &args.target, output).await?, "minikv repair")
+    };
     output.answer(|| inspected(&done), || serde_json::json!(done))?;
     ended(&done)?;
     match done.damage.len() as u64 + done.more_damage {
         0 => Ok(()),
         count => {
             let what = format!("{count} damaged or missing, see above");
-            Err(Failure::new(Exit::Failure, what).fix("minikv repair"))
+            Err(Failure::new(Exit::Failure, what).fix(fix))
         }
     }
 }

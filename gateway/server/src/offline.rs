@@ -6,7 +6,8 @@
 //! ```
 //! Always true:
 //! * everything written by startup, recovery and takeover stays in memory. The disk may therefore
-//!   be full or mounted read-only, and a node can rejoin its cluster afterward;
+//!   be full or mounted read-only, and a node can rejoin its cluster afterward. A standby is promoted
+//!   only in memory, and can still follow;
 //! * the node's drives are only read: they are neither locked nor labeled, and no file is deleted;
 //! * nothing is sent anywhere: no events, no replication, no messages to other nodes. Only a KMS
 //!   that protects the key ring is contacted.
@@ -24,6 +25,7 @@ use minikv_cluster::kv::Credentials;
 use minikv_listener::endpoint::Endpoint;
 use minikv_model::config::{Config, ServerSettings};
 use minikv_model::object::encryption::ring::KeyRing;
+use minikv_node::standby::{self, PromoteOptions};
 use minikv_node::{
     Node, NodeOptions, RecoverError, Recovery, RecoveryRefused, StartError, lock, recover,
     recover_all, stored_node,
@@ -101,9 +103,14 @@ pub fn serve(loaded: &ServerSettings) -> BoxFuture<'_, Result<OfflineServer, Off
         drives.extend_from_slice(&loaded.drives.paths);
         let data_dir = opened.root;
         let dir = &data_dir.path;
-        let stored = stored_node(&*data_dir.disk, dir).map_err(ServeError::Start)?;
-        let stored =
-            stored.ok_or_else(|| OfflineServerError::NoStore(dir.display().to_string()))?;
+        let no_store = || OfflineServerError::NoStore(dir.display().to_string());
+        let is_standby = standby::is_standby(&*data_dir.disk, dir);
+        if !is_standby {
+            // Locking would create a file in any other directory.
+            stored_node(&*data_dir.disk, dir)
+                .map_err(ServeError::Start)?
+                .ok_or_else(no_store)?;
+        }
         let lock = keep_servers_out(&data_dir)?;
         descriptors::raise_limit();
         let disk =
@@ -115,6 +122,11 @@ pub fn serve(loaded: &ServerSettings) -> BoxFuture<'_, Result<OfflineServer, Off
         let mut options = NodeOptions::new(dir);
         options.limits.compact_every = NEVER;
         options.limits.sweep_every = NEVER;
+        if is_standby {
+            promote_in_memory(env.clone(), options.clone()).await?;
+        }
+        let stored = stored_node(&*env.disk, dir).map_err(ServeError::Start)?;
+        let stored = stored.ok_or_else(no_store)?;
         // The node adds the paths at which it last had its drives.
         options.drives.paths = drives;
         options.drives.read_only = Some(Arc::new(RealDisk));
@@ -159,6 +171,20 @@ pub fn serve(loaded: &ServerSettings) -> BoxFuture<'_, Result<OfflineServer, Off
             _stopper: stopper,
             _lock: lock,
         })
+    })
+}
+
+/// Objects that lack data fail when they are read, so the others can be exported.
+async fn promote_in_memory(env: Env, options: NodeOptions) -> Result<(), ServeError> {
+    let what = format!("cannot read the standby in {}", options.data_dir.display());
+    let how = PromoteOptions {
+        accept_loss: true,
+        ..PromoteOptions::default()
+    };
+    let promoted = standby::promote(env, options, how).await;
+    promoted.map(drop).map_err(|error| ServeError::Io {
+        what,
+        cause: std::io::Error::other(error),
     })
 }
 

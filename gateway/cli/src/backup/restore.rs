@@ -30,7 +30,7 @@ use crate::connection::{ConnectionArgs, ServerConnection};
 use crate::exit::{Exit, Failure, chain};
 use crate::interrupt::until_stopped;
 use crate::output::Output;
-use crate::{drive_list, standby};
+use crate::{drive_list, rate_limits, standby};
 
 const START_OVER: &str = "run the same command again to start over";
 const OR_ACCEPT: &str =
@@ -79,6 +79,9 @@ pub struct RestoreArgs {
     /// With --follow, exit after one update
     #[arg(long, help_heading = "Standby", conflicts_with_all = ["place", "promote", "forget"])]
     once: bool,
+    /// With --follow, the maximum download rate, such as 2MB/s; 0 removes the limit [env: MINIKV_BANDWIDTH]
+    #[arg(long, help_heading = "Standby", value_name = "RATE", value_parser = rate_limits::parse_rate, conflicts_with_all = ["place", "promote", "forget"])]
+    bandwidth: Option<u64>,
     /// Turn the standby into a store; fails while the primary responds at its last address, or at --http-endpoint
     #[arg(long, help_heading = "Standby", conflicts_with_all = ["endpoint", "profile"])]
     promote: bool,
@@ -129,7 +132,8 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
         from_backup(&args, place, dir, output).await
     } else if let Some(address) = &args.follow {
         let primary = ServerConnection::primary(address, target)?;
-        standby::follow::run(&primary, &dir, args.name, args.once, output).await
+        let limit = rate_limits::transfer_limit(args.bandwidth, &Environment::of_process())?;
+        standby::follow::run(&primary, &dir, args.name, args.once, limit, output).await
     } else if let Some(name) = &args.forget {
         standby::forget(target, name, output).await
     } else {

@@ -47,7 +47,7 @@ pub struct ExportArgs {
     from: String,
     /// Output directory; created if necessary
     dir: PathBuf,
-    /// Read directly from the data directory of a stopped server, without modifying it
+    /// Read directly from the data directory of a stopped server or standby, without modifying it
     #[arg(long, conflicts_with = "profile")]
     stopped: bool,
     /// Further drives to read: those that have moved, or those of other nodes of the cluster

@@ -5,12 +5,14 @@
 
 use minikv_model::config::sources::ConfigArguments;
 use minikv_model::config::{Environment, Secret, load};
+use minikv_node::standby::StandbyError;
 use minikv_server::offline::{self, OfflineServer, OfflineServerError};
 
 use crate::connection::{ClientCredentials, ConnectionArgs, ServerConnection};
 use crate::drive_list;
 use crate::exit::{Exit, Failure, chain};
 use crate::output::Output;
+use crate::standby::local;
 
 /// The address and keys come from the data directory, regardless of the environment.
 pub async fn open(
@@ -26,8 +28,25 @@ pub async fn open(
     if let Some(drives) = drives {
         loaded.drives.paths = drive_list::expand(drives)?;
     }
-    crate::standby::local::refuse(&loaded.config.data_dir)?;
-    let stopped = offline::serve(&loaded).await.map_err(failure)?;
+    let standby = local::read(&loaded.config.data_dir)?;
+    if standby.as_ref().is_some_and(|status| status.rounds == 0) {
+        return Err(StandbyError::NoCompleteRound.into());
+    }
+    let stopped = offline::serve(&loaded).await.map_err(|error| match error {
+        OfflineServerError::Running { .. } if standby.is_some() => {
+            failure(error).fix("stop the follower first")
+        }
+        _ => failure(error),
+    })?;
+    if let Some(status) = &standby {
+        output.hint(
+            &format!(
+                "this is a standby, whose data is from {}",
+                local::copy_text(status)
+            ),
+            "for newer data, export from the primary",
+        );
+    }
     if stopped.has_peers {
         output.hint(
             "this node is part of a cluster: the export does not include data written since it stopped",

@@ -2,7 +2,8 @@
 //!
 //! Always true:
 //! * a wrong address or key, or an unmounted disk, creates no directory;
-//! * once the standby exists, an unreachable primary does not end the command, except with `--once`.
+//! * once the standby exists, an unreachable primary does not end the command, except with `--once`;
+//! * `--once` succeeds only if no data is known to be missing, as promotion requires.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -32,6 +33,7 @@ pub async fn run(
     dir: &Path,
     name: Option<String>,
     once: bool,
+    bytes_per_second: u64,
     output: Output,
 ) -> Result<(), Failure> {
     let name = name.unwrap_or_else(|| {
@@ -41,7 +43,7 @@ pub async fn run(
             .into_owned()
     });
     check_arguments(server, dir, &name)?;
-    let primary = HttpPrimary::new(server, name, dir, output)?;
+    let primary = HttpPrimary::new(server, name, dir, bytes_per_second, output)?;
     if local::read(dir)?.is_none() {
         require_mounted(dir).map_err(|cause| {
             Failure::io(
@@ -100,13 +102,11 @@ async fn update_once(
     server: &ServerConnection,
     output: Output,
 ) -> Result<(), Failure> {
-    let round = standby.round(primary).await;
+    let round = standby.last_round(primary).await;
     if matches!(round, Err(StandbyError::Primary(_))) {
         require_same_store(server, standby.status().cluster).await?;
     }
-    let printed = print_round(&round?, &standby.status(), output);
-    standby.verify().await?;
-    printed
+    print_round(&round?, &standby.status(), output)
 }
 
 async fn keep_following(

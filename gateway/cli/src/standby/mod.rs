@@ -3,6 +3,7 @@
 //! ```text
 //!   follow    `restore --follow`, which reaches the store through `primary`, and saves its `keyring`
 //!   promote   `restore --promote`
+//!   verify    `verify` on a stopped standby
 //!   local     what other commands say about a standby's directory
 //! ```
 //! Elsewhere: rounds and the rules of promotion (`minikv_node::standby`), the flags (`backup::restore`).
@@ -12,6 +13,7 @@ mod keyring;
 pub mod local;
 mod primary;
 pub mod promote;
+pub mod verify;
 
 use std::path::Path;
 

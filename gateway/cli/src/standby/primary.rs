@@ -3,8 +3,10 @@
 //! Always true: requests are retried only briefly. The caller limits their time, and verifies rows and data.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
 use http::Method;
 use minikv_admin::http::backups::{self, BackupBegun};
@@ -16,6 +18,7 @@ use minikv_node::backup::BackupPoint;
 use minikv_node::standby::{Primary, PrimaryError, PrimaryReply, StandbyStatus};
 use minikv_proto::backup::{Answer, Read};
 use minikv_proto::standby::{Compare, Difference};
+use minikv_service::tenancy::bandwidth::TenantBandwidth;
 use parking_lot::Mutex;
 use prost::Message;
 
@@ -27,6 +30,8 @@ use crate::connection::ServerConnection;
 use crate::exit::{Exit, Failure, chain};
 use crate::output::Output;
 
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+
 pub struct HttpPrimary {
     client: CliClient,
     address: String,
@@ -36,6 +41,8 @@ pub struct HttpPrimary {
     /// The key ring of the last hold. It is parsed only once the cluster version is known to be supported.
     keyring: Mutex<Option<String>>,
     open_hold: Mutex<Option<u64>>,
+    limit: TenantBandwidth,
+    received: AtomicU64,
     output: Output,
 }
 
@@ -60,8 +67,11 @@ impl HttpPrimary {
         server: &ServerConnection,
         name: String,
         dir: &Path,
+        bytes_per_second: u64,
         output: Output,
     ) -> Result<HttpPrimary, Failure> {
+        let limit = TenantBandwidth::default();
+        limit.set(bytes_per_second);
         Ok(HttpPrimary {
             client: CliClient::admin(server.clone())?,
             address: server.http.to_string(),
@@ -69,6 +79,8 @@ impl HttpPrimary {
             dir: dir.to_owned(),
             keyring: Mutex::default(),
             open_hold: Mutex::default(),
+            limit,
+            received: AtomicU64::new(0),
             output,
         })
     }
@@ -99,11 +111,38 @@ impl HttpPrimary {
         call: ClientCall,
         request: Vec<u8>,
     ) -> Result<T, Failure> {
-        let (_, response) = self
-            .client
-            .send(call.content(CallBody::Bytes(request.into()), None))
-            .await?;
-        T::decode(response).map_err(failed)
+        let call = call.content(CallBody::Bytes(request.into()), None);
+        let mut backoff = self.client.backoff();
+        loop {
+            let failure = match self.download(call.clone()).await {
+                Ok(response) => return T::decode(response).map_err(failed),
+                Err(failure) => failure,
+            };
+            match failure.retry {
+                Some(cause) if backoff.retry(cause).await => {}
+                _ => return Err(failure),
+            }
+        }
+    }
+
+    /// Reads a response no faster than the limit, and counts its bytes as they pass.
+    async fn download(&self, call: ClientCall) -> Result<Bytes, Failure> {
+        let (_, mut body) = self.client.stream(call).await?;
+        let mut response = Vec::new();
+        while let Some(data) = self.client.read(&mut body).await? {
+            if response.len() + data.len() > MAX_RESPONSE_BYTES {
+                let what = format!("{} sent a response of over 16 MiB", self.address);
+                return Err(Failure::new(Exit::Failure, what));
+            }
+            response.extend_from_slice(&data);
+            let mut left = data.len();
+            while left > 0 {
+                let piece = self.limit.download.next_piece(left).await;
+                self.received.fetch_add(piece as u64, Ordering::Relaxed);
+                left -= piece;
+            }
+        }
+        Ok(response.into())
     }
 
     async fn send_report(&self, status: &StandbyStatus, advance: bool) -> Result<u64, Failure> {
@@ -226,5 +265,9 @@ impl Primary for HttpPrimary {
 
     fn report<'a>(&'a self, status: &'a StandbyStatus) -> PrimaryReply<'a, ()> {
         reply(self.send_report(status, false).map_ok(drop))
+    }
+
+    fn received_bytes(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
     }
 }
