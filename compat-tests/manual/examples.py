@@ -221,10 +221,18 @@ def standby_takes_over(primary: Machine, standby: Machine, *_: Machine) -> None:
     standby.follow("operations/standby.md", "--follow")
     primary.wait_for("minikv status | grep 'west is .* behind'")
     expect("ago", standby.follow("operations/standby.md", "minikv status"))
-    primary.stop()
     standby.stop()
+    primary.run("echo late | minikv put demo/report")
+    primary.stop()
     standby.run("unset MINIKV_ROOT_ACCESS_KEY MINIKV_ROOT_SECRET_KEY")
+    expect("no damage", standby.follow("operations/standby.md", "./rehearsal"))
+    expect("hello", standby.run("cat rehearsal/a"))
+    standby.values = {"2027-01-02T15:57:04.621Z": re.findall(r"copy +(\S+)", standby.follow("operations/standby.md", "minikv status"))[0]}
     standby.follow("operations/standby.md", "--promote")
+    standby.run(f"mkdir -p /mnt && cp -a {primary.home}/minikv-data /mnt/old-primary")
+    assert re.findall(r"^\./late/.*", standby.follow("operations/standby.md", "-newermt"), re.MULTILINE) == ["./late/report"]
+    standby.follow("operations/standby.md", "--no-overwrite")
+    expect("late", standby.run("minikv get demo/report --data-dir /srv/minikv"))
     expect("hello", standby.run(f"AWS_ACCESS_KEY_ID={access} AWS_SECRET_ACCESS_KEY={secret} aws s3 cp s3://demo/a -"))
 
 
