@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::groups::{assert_audited, cli, put_policy, rejected};
 use crate::interrupted_commands::with_closed_output;
 use crate::process::signed::Key;
-use crate::process::{Server, run_examples};
+use crate::process::{Server, http_whole, run_examples};
 
 pub fn contents(dir: &Path) -> Vec<String> {
     let keys = cli(dir, "ls -r demo/");
@@ -148,4 +148,54 @@ fn rewind_needs_the_permissions_and_quota_of_its_writes() {
         cli(dir, &format!("{rewind} --after a/changed"))
             .contains("1 restored, 0 deleted, 1 unchanged")
     );
+}
+
+#[test]
+fn rewind_removes_a_later_ttl_and_keeps_an_earlier_one() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let (server, root) = (Server::start_node(dir, &[]), Key::of_root(dir));
+    cli(dir, "bucket versioning demo enable");
+    let send = |method: &str, rest: String, body: &str| {
+        let (status, said) = root.ask(&server, method, &format!("/kv/v1/demo/{rest}"), body);
+        assert!(status < 300, "{method} {rest}: {said}");
+    };
+    for folder in ["snapshot", "time"] {
+        send("PUT", format!("{folder}/kept?ttl=1h"), "x");
+        send("PUT", format!("{folder}/shortened?ttl=30d"), "x");
+        send("PUT", format!("{folder}/set"), "x");
+        send("PUT", format!("{folder}/rewritten"), "");
+    }
+    cli(dir, "bucket snapshot create demo good");
+    let then = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let to = format!(
+        "--to {}",
+        minikv::object::dates::rfc3339(then.as_millis() as u64)
+    );
+    std::thread::sleep(Duration::from_millis(5));
+    for (folder, moment) in [("snapshot", "--snapshot good"), ("time", to.as_str())] {
+        send("PATCH", format!("{folder}/shortened?ttl=1h"), "");
+        send("PATCH", format!("{folder}/set?ttl=2d"), "");
+        send("PUT", format!("{folder}/rewritten?ttl=1h"), "");
+        for counts in [
+            "3 restored, 0 deleted, 1 unchanged",
+            "0 restored, 0 deleted, 4 unchanged",
+        ] {
+            let said = cli(dir, &format!("bucket rewind demo/{folder}/ {moment} --yes"));
+            assert!(said.contains(counts), "{said}");
+        }
+        let expires = ["kept", "shortened", "set", "rewritten"].map(|key| {
+            let path = format!("/kv/v1/demo/{folder}/{key}");
+            let request = ::http::Request::builder().method("GET").uri(&path);
+            let headers = root.sign_request(request, &server.http, "minikv", b"");
+            let headers: Vec<_> = headers
+                .iter()
+                .map(|(name, value)| (&**name, &**value))
+                .collect();
+            let response = http_whole(&server.http, "GET", &path, &headers, b"");
+            assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+            response.contains("x-minikv-ttl-ms")
+        });
+        assert_eq!(expires, [true, false, false, false], "{folder}");
+    }
 }

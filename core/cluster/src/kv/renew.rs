@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use minikv_base::ids::BucketId;
 use minikv_base::types::{Bucket, Conditions, KvError, NewVersion, Revision, Written};
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::Done;
@@ -79,6 +80,25 @@ impl Kv {
         Ok(Some(
             Duration::from_millis(timer.ttl_ms).saturating_sub(elapsed),
         ))
+    }
+
+    /// Whether this revision's TTL was set or renewed at `time_ms` or later. True if the revision is
+    /// no longer the newest, because its timer is then unknown.
+    #[doc(hidden)]
+    pub async fn has_ttl_since(
+        &self,
+        bucket: BucketId,
+        key: Bytes,
+        revision: Revision,
+        time_ms: u64,
+    ) -> Result<bool, KvError> {
+        let group = self.router().route(bucket, &key)?.group;
+        let found = group.query(|view| read::timer_of(view, bucket, &key, revision.0));
+        Ok(match found.await? {
+            VersionTimer::Running(timer) => timer.set_ms >= time_ms,
+            VersionTimer::NotStarted { .. } | VersionTimer::Ended => true,
+            VersionTimer::Permanent => false,
+        })
     }
 
     /// Rejects a TTL unless every node in the cluster supports TTLs.

@@ -48,6 +48,14 @@ enum HistoryCut {
 }
 
 impl HistoryCut {
+    /// The earliest time that a change after the cut can have.
+    fn later_ms(&self) -> u64 {
+        match self {
+            HistoryCut::Time(at_ms) => at_ms.saturating_add(1),
+            HistoryCut::Snapshot(view) => view.snapshot.created_ms,
+        }
+    }
+
     /// Call it after listing. If the snapshot is gone, a key may only seem to be absent from it.
     async fn confirm(&self, bucket: &AuthorizedBucket<'_>) -> Result<(), SnapshotOpError> {
         let HistoryCut::Snapshot(view) = self else {

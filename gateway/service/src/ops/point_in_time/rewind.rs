@@ -5,6 +5,7 @@
 //! * a restored version shares the data of the old one, so no data is read, and no encryption key is
 //!   needed;
 //! * a key that already has its earlier state is not written, so any step can be repeated;
+//! * a TTL that was set later does not survive: the key gets a new version, which has none;
 //! * an object is not hidden if a write without versioning may have replaced its earlier version;
 //! * an object that is written between the listing and the change is left alone.
 
@@ -128,7 +129,9 @@ pub fn rewind<'a>(
         let rewinder = Rewinder {
             caller: &caller,
             bucket,
+            kv: listing.store().kv().clone(),
             request,
+            later_ms: cut.later_ms(),
             is_dry_run,
         };
         let mut keys = page.keys.iter();
@@ -201,7 +204,10 @@ impl RewindStep {
 struct Rewinder<'a> {
     caller: &'a Caller,
     bucket: ResolvedBucket<'a>,
+    kv: Kv,
     request: &'a PastQuery,
+    /// Changes from this time on are undone.
+    later_ms: u64,
     is_dry_run: bool,
 }
 
@@ -253,17 +259,28 @@ impl Rewinder<'_> {
         Ok(change)
     }
 
+    /// Setting a TTL creates no version, so the history does not show it.
+    async fn has_later_ttl(&self, now: &Version) -> Result<bool, OpError> {
+        if now.new.ttl.is_none() {
+            return Ok(false);
+        }
+        self.kv
+            .has_ttl_since(now.bucket, now.key.clone(), now.revision(), self.later_ms)
+            .await
+            .map_err(|error| OpError::kv(error, &self.bucket.name, &text(&now.key)))
+    }
+
     async fn restore(
         &self,
         history: &KeyHistory,
         old: &Version,
     ) -> Result<Option<RewindChange>, OpError> {
         let (bucket, now, key) = (&self.bucket, &history.now, text(&old.key));
-        if now.id == old.id
+        let is_same = now.id == old.id
             || (!now.is_delete_marker
                 && now.content == old.content
-                && attributes(bucket, now)? == attributes(bucket, old)?)
-        {
+                && attributes(bucket, now)? == attributes(bucket, old)?);
+        if is_same && !self.has_later_ttl(now).await? {
             return Ok(None);
         }
         let version_id = Some(client_id(old));
