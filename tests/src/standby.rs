@@ -22,7 +22,7 @@ use minikv_proto::backup::{Answer, Read, Row};
 use minikv_proto::standby::{Compare, Difference};
 use minikv_sim::{Poller, Scope, SimDisk};
 use minikv_state::keys;
-use minikv_state::restored::{NewCluster, RowState, feed_row};
+use minikv_state::restored::{NewCluster, RowState, ancestor_row, feed_row};
 use minikv_storage::engine::View;
 use minikv_storage::engine::block_cache::BlockCache;
 use minikv_storage::engine::memory::Memory;
@@ -258,6 +258,9 @@ pub async fn matching_hold(disk: &SimDisk, holds: &[HeldRows]) -> Result<usize, 
         let mut expected = BTreeMap::new();
         for (group, rows) in (0..).zip(held) {
             for Row { key, row } in rows {
+                if let Some((key, Some(row))) = ancestor_row(key, row)? {
+                    expected.insert((group, key), row);
+                }
                 expected.extend(
                     cluster
                         .row(key, row.clone())?

@@ -5,7 +5,8 @@
 //! * nothing refers to a node or a drive of the old cluster, and none of its certificates or tokens grants
 //!   access;
 //! * IDs, revisions and feed tokens that the old cluster issued after the backup are not issued
-//!   again.
+//!   again;
+//! * the old cluster's ID is kept as an *ancestor*, beside those of its own ancestors.
 
 use bytes::Bytes;
 use minikv_base::ids::{GroupId, NodeId};
@@ -18,6 +19,33 @@ use super::form_group::{COUNTER_JUMP, SEQ_JUMP};
 use super::keys::{self, KeyRange};
 use super::read;
 use super::write_set::decode;
+
+/// An ancestor's row is in the table of backups, under this prefix and its ID.
+const ANCESTOR_TABLE: u8 = 12;
+const ANCESTOR_PREFIX: &[u8] = b"ancestor/";
+
+/// The row to add if this is the row of the old cluster.
+pub fn ancestor_row(
+    key: &Bytes,
+    row: &Bytes,
+) -> Result<Option<(Bytes, Option<Bytes>)>, EngineError> {
+    if *key != keys::cluster() {
+        return Ok(None);
+    }
+    let cluster: row::Cluster = decode(key, row.clone())?;
+    let key = keys::opaque(ANCESTOR_TABLE, &[ANCESTOR_PREFIX, &cluster.id[..]].concat());
+    let row = row::Opaque {
+        revision: 1,
+        value: Bytes::new(),
+    };
+    Ok(Some((key, Some(row.encode_to_vec().into()))))
+}
+
+/// The IDs of the clusters from which this one descends, through restores and promotions.
+pub fn ancestors(view: &dyn View) -> Result<Vec<Bytes>, EngineError> {
+    let rows = super::read::opaques(view, ANCESTOR_TABLE, ANCESTOR_PREFIX)?;
+    Ok(rows.into_iter().map(|(id, _)| id).collect())
+}
 
 pub struct NewCluster {
     pub id: u128,

@@ -8,6 +8,7 @@ use crate::process::signed;
 mod existing;
 mod failures;
 mod manual;
+mod restored;
 mod rules;
 mod setup;
 mod side;

@@ -12,7 +12,7 @@ use minikv_base::ids::GroupId;
 use minikv_base::types::{KvError, SharedRow, SharedTable};
 use minikv_proto::entry as wire;
 use minikv_state::entry::Body;
-use minikv_state::read;
+use minikv_state::{read, restored};
 use minikv_storage::log::WriteKind;
 
 use super::Outcome;
@@ -28,8 +28,12 @@ pub(crate) fn number(table: SharedTable) -> u8 {
     }
 }
 
-/// The table whose two rows record the store's backups and standbys.
+/// The table that records the store's backups, standbys and ancestors (`restored`).
 pub(crate) const BACKUPS: u8 = 12;
+
+fn hex(id: &[u8]) -> String {
+    id.iter().map(|byte| format!("{byte:02x}")).collect()
+}
 
 impl Router {
     pub(crate) async fn shared_row(
@@ -76,8 +80,15 @@ impl Router {
 
     pub(crate) async fn store_id(&self) -> Result<String, KvError> {
         let found = self.directory()?.query(|view| read::cluster(view)).await?;
-        let id = found.map(|cluster| cluster.id).unwrap_or_default();
-        Ok(id.iter().map(|byte| format!("{byte:02x}")).collect())
+        Ok(hex(&found.map(|cluster| cluster.id).unwrap_or_default()))
+    }
+
+    pub(crate) async fn ancestor_ids(&self) -> Result<Vec<String>, KvError> {
+        let found = self
+            .directory()?
+            .query(|view| restored::ancestors(view))
+            .await?;
+        Ok(found.iter().map(|id| hex(id)).collect())
     }
 
     /// The applied index of group 0, if this node is its leader.

@@ -448,6 +448,12 @@ impl Kv {
         self.router().store_id().await
     }
 
+    /// The IDs of the stores from which this one was restored or promoted, directly or not.
+    #[doc(hidden)]
+    pub async fn ancestor_ids(&self) -> Result<Vec<String>, KvError> {
+        self.router().ancestor_ids().await
+    }
+
     /// The applied index of group 0, for work that one node does for the whole cluster. It is
     /// `Some` on the leader of group 0, and briefly on a former leader. Reads of group 0 return the
     /// same results as long as the index is unchanged. This call costs nothing.

@@ -26,7 +26,7 @@ use minikv_cluster::group::checkpoint::Backpressure;
 use minikv_cluster::raft::types::{mark_of_single_voter, vote_in_unused_term};
 use minikv_drives::{DriveCommandError, known_paths};
 use minikv_proto::backup::{GroupAt, Row};
-use minikv_state::restored::{NewCluster, RowState, feed_row};
+use minikv_state::restored::{NewCluster, RowState, ancestor_row, feed_row};
 use minikv_storage::drive::{self, Drive, DriveContents};
 use minikv_storage::engine::digest::row_hash;
 use minikv_storage::engine::{Engine, EngineBatch, EngineError};
@@ -329,6 +329,7 @@ impl Restore {
             filled.digest = filled.digest.wrapping_add(row_hash(key, row));
         }
         for Row { key, row } in self.pieces.rows(rows)? {
+            batch.changes.extend(ancestor_row(&key, &row)?);
             if let Some(row) = cluster.row(&key, row)? {
                 batch.changes.push((key, Some(row)));
             }

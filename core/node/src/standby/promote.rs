@@ -16,7 +16,7 @@ use minikv_base::env::Env;
 use minikv_base::env::disk::{Disk, remove_all};
 use minikv_base::ids::GroupId;
 use minikv_proto::standby::{Change, JournalRecord, Promotion, Round};
-use minikv_state::restored::{NewCluster, RowState, feed_row};
+use minikv_state::restored::{NewCluster, RowState, ancestor_row, feed_row};
 use minikv_storage::engine::digest::delta;
 use minikv_storage::engine::{Engine, View};
 use minikv_storage::log::LogId;
@@ -187,8 +187,10 @@ impl Standby {
                 ..JournalRecord::default()
             },
         );
+        let mut added = Vec::new();
         for found in rows.scan(&[], &[]) {
             let (key, old) = found?;
+            added.extend(ancestor_row(&key, &old)?);
             let row = cluster.row(&key, old.clone())?;
             if row.as_ref() != Some(&old) {
                 digest = digest.wrapping_add(delta(&key, Some(&old), row.as_deref()));
@@ -199,12 +201,9 @@ impl Standby {
             }
         }
         self.append(journal, &mut record).await?;
-        let feed = feed_row(rows, RowState::Original)?.map(|(key, row)| (key, Some(row)));
-        for (key, row) in cluster
-            .own_rows(GroupId(group as u16))
-            .into_iter()
-            .chain(feed)
-        {
+        added.extend(cluster.own_rows(GroupId(group as u16)));
+        added.extend(feed_row(rows, RowState::Original)?.map(|(key, row)| (key, Some(row))));
+        for (key, row) in added {
             digest = digest.wrapping_add(delta(&key, None, row.as_deref()));
             record.rows.push(Change { key, row });
         }

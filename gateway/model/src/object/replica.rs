@@ -50,6 +50,17 @@ impl ReplicaSource {
     }
 }
 
+/// The revision in a mark that any store created for its bucket with the ID `source`.
+pub fn revision_in_any_store(
+    mark: &str,
+    source: BucketId,
+    bucket: &str,
+    key: &str,
+) -> Option<Revision> {
+    let (store, _) = mark.split_once('-')?;
+    ReplicaSource::new(store, source).revision(mark, bucket, key)
+}
+
 fn check(made: &str, bucket: &str, key: &str) -> String {
     let digest = Sha256::digest(format!("{made} {bucket}/{key}"));
     hex(&digest[..8])
@@ -121,6 +132,8 @@ mod tests {
         assert_eq!(other.revision(&mark, "photos", "a"), None);
         assert_eq!(here.revision(&mark, "photos", "b"), None);
         assert_eq!(here.revision("", "photos", "a"), None);
+        let in_any_store = |id| revision_in_any_store(&mark, BucketId(id), "photos", "a");
+        assert_eq!([1, 11].map(in_any_store), [Some(Revision(5)), None]);
         let metadata = |value: &str| {
             let pairs = [(NAME, value), ("other", "x")];
             let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));

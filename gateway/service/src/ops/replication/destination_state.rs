@@ -4,13 +4,20 @@
 //!   destination  marker  marker  ours 2a1000  another writer's ours 2a0000       newest first
 //!                └── 2 ──┘       └ newest
 //! ```
-//! Always true: our versions arrive in order, so every version older than our newest one is present
-//! or was abandoned.
+//! Always true:
+//! * our versions arrive in order, so every version older than our newest one is present or was
+//!   abandoned;
+//! * what an ancestor of this store sent is ours, even if it was written after the backup. A restore
+//!   skips revisions, so all later writes here are newer;
+//! * what any other store sent is ours only if it is a version that this store has. Two restores of
+//!   one backup share their old versions, but give the same revisions to different new ones.
 
 use http::{Method, StatusCode};
 use minikv_cluster::kv::Revision;
+use minikv_model::object::replica::ReplicaSource;
 use minikv_model::object::{metadata, replica};
 
+use super::failure::ReplicateError;
 use super::link::ReplicationLink;
 use super::resync::LocalVersion;
 use crate::outbound::copy::seaweedfs_versions_folder;
@@ -58,7 +65,7 @@ pub struct Replica {
 }
 
 impl ReplicationLink {
-    pub async fn there(&self, key: &str) -> Result<DestinationState, StoreError> {
+    pub async fn there(&self, key: &str) -> Result<DestinationState, ReplicateError> {
         let listed = match self.head(key, None).await {
             Ok(answer) => {
                 if let Some(newest) = self.identify(&answer, key).await? {
@@ -76,7 +83,7 @@ impl ReplicationLink {
                 Err(error) if error.status() == Some(StatusCode::FORBIDDEN) => Vec::new(),
                 listed => listed?,
             },
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         };
         let (mut there, mut heads) = (DestinationState::default(), 0);
         for listed in listed {
@@ -104,7 +111,7 @@ impl ReplicationLink {
         &self,
         key: &str,
         revision: Revision,
-    ) -> Result<Option<Replica>, StoreError> {
+    ) -> Result<Option<Replica>, ReplicateError> {
         match self.head(key, None).await {
             Ok(answer) => {
                 let found = self.identify(&answer, key).await?;
@@ -112,7 +119,7 @@ impl ReplicationLink {
                     return Ok(Some(found));
                 }
             }
-            Err(error) if !error.is_missing() && !is_hidden(&error) => return Err(error),
+            Err(error) if !error.is_missing() && !is_hidden(&error) => return Err(error.into()),
             _ => {}
         }
         let versions = self.listed(key).await?.into_iter();
@@ -161,24 +168,58 @@ impl ReplicationLink {
         }
     }
 
-    /// Reads the mark from a HEAD response. Returns `None` if the version did not come from this
-    /// store.
+    /// Returns `None` if the version in this HEAD response is not ours.
     async fn identify(
         &self,
         head: &StoreResponse,
         key: &str,
-    ) -> Result<Option<Replica>, StoreError> {
+    ) -> Result<Option<Replica>, ReplicateError> {
         let id = head.header("x-amz-version-id").unwrap_or("null");
-        let replica = |mark: &str, is_tag: bool| {
-            Some(Replica {
-                id: id.to_owned(),
-                revision: self.origin.revision(mark, &self.to.bucket, key)?,
-                mark_tag: is_tag.then(|| mark.to_owned()),
-            })
+        let in_metadata = head.header(replica::HEADER);
+        let mark_tag = match in_metadata {
+            Some(_) => None,
+            None => self.mark_in_tags(head, key, id).await?,
         };
-        if let Some(mark) = head.header(replica::HEADER) {
-            return Ok(replica(mark, false));
+        let Some(mark) = in_metadata.or(mark_tag.as_deref()) else {
+            return Ok(None);
+        };
+        let etag = head.header("etag").unwrap_or_default().trim_matches('"');
+        let revision = self.own_revision(mark, key, etag).await?;
+        Ok(revision.map(|revision| Replica {
+            id: id.to_owned(),
+            revision,
+            mark_tag,
+        }))
+    }
+
+    /// The revision in a replica's mark, if it is comparable with the revisions of this store.
+    async fn own_revision(
+        &self,
+        mark: &str,
+        key: &str,
+        etag: &str,
+    ) -> Result<Option<Revision>, ReplicateError> {
+        let bucket = &self.to.bucket;
+        let is_source = |source: &ReplicaSource| source.revision(mark, bucket, key).is_some();
+        let is_ours = is_source(&self.origin) || self.ancestors.iter().any(is_source);
+        let revision = replica::revision_in_any_store(mark, self.bucket.id, bucket, key);
+        if is_ours || revision.is_none() {
+            return Ok(revision);
         }
+        let here = self.versions_here(key).await?;
+        let is_here = here
+            .iter()
+            .any(|local| Some(local.revision) == revision && local.etag == etag);
+        Ok(revision.filter(|_| is_here))
+    }
+
+    /// The mark of a version whose metadata may have had no space for it.
+    async fn mark_in_tags(
+        &self,
+        head: &StoreResponse,
+        key: &str,
+        id: &str,
+    ) -> Result<Option<String>, StoreError> {
         // Include the prefix of each name in the metadata size, as MinIO does. This gives the
         // largest size that any store might compute.
         let user_metadata = head
@@ -195,7 +236,7 @@ impl ReplicationLink {
         let tagging = self.ask(ask.query("versionId", id)).await?.xml();
         let mut tags = tagging.all("TagSet").flat_map(|set| set.all("Tag"));
         let mark = tags.find(|tag| tag.text_of("Key") == replica::NAME);
-        Ok(mark.and_then(|mark| replica(mark.text_of("Value"), true)))
+        Ok(mark.map(|mark| mark.text_of("Value").to_owned()))
     }
 
     /// The newest versions of a key.

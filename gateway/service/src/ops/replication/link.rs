@@ -58,6 +58,8 @@ pub struct ReplicationLink {
     pub to: Destination,
     pub site: Arc<SiteClient>,
     pub origin: ReplicaSource,
+    /// The same bucket in the stores from which this one was restored or promoted.
+    pub ancestors: Vec<ReplicaSource>,
     pub counts: Arc<SiteCounts>,
     pub(super) tries: Mutex<Tries>,
     /// Whether other keys might succeed despite the last failure.
@@ -91,6 +93,7 @@ impl ReplicationLink {
         bucket: Bucket,
         (to, site): (Destination, Arc<SiteClient>),
         origin: ReplicaSource,
+        ancestors: Vec<ReplicaSource>,
     ) -> ReplicationLink {
         ReplicationLink {
             name: name.to_owned(),
@@ -99,6 +102,7 @@ impl ReplicationLink {
             to,
             site,
             origin,
+            ancestors,
             tries: Mutex::default(),
             may_accept_others: AtomicBool::new(false),
             listed: Mutex::default(),

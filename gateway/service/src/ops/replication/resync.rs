@@ -44,6 +44,7 @@ pub struct LocalVersion {
     pub name: String,
     pub revision: Revision,
     pub is_marker: bool,
+    pub etag: String,
 }
 
 impl LocalVersion {
@@ -60,6 +61,7 @@ impl LocalVersion {
             name: client_id(version),
             revision: version.revision(),
             is_marker: version.is_delete_marker,
+            etag: version.new.etag.clone(),
         }
     }
 }
@@ -251,7 +253,7 @@ impl ReplicationLink {
         let Some(attempt) = self.tries.lock().begin(key, Step::Compare, timing) else {
             return Ok(0);
         };
-        let there = self.there(key).await.map_err(Into::into);
+        let there = self.there(key).await;
         let Some(there) = self
             .settle(versions[0].source(key), &attempt, there)
             .await?

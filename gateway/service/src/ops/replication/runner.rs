@@ -294,12 +294,18 @@ impl Links {
         let (ctx, kv) = (&self.ctx, self.ctx.outbound().kv());
         let (mut progress, revision) = queues.resume(name).await?;
         let origin = ReplicaSource::new(&kv.store_id().await?, spec.bucket.id);
+        let ancestors = kv.ancestor_ids().await?;
+        let ancestors: Vec<_> = ancestors
+            .iter()
+            .map(|store| ReplicaSource::new(store, spec.bucket.id))
+            .collect();
         let link = Arc::new(ReplicationLink::new(
             ctx,
             name,
             spec.bucket.clone(),
             to,
             origin,
+            ancestors,
         ));
         link.set_rules(spec.rules.clone());
         // Do this before the queue starts, so that it does not write newer versions above older ones
