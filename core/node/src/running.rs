@@ -109,6 +109,17 @@ impl Node {
         Box::pin(start::start(env, options, start::StartPurpose::Serve))
     }
 
+    /// Like `start`, but no TTL, lifecycle rule, upload expiry or snapshot schedule takes effect.
+    #[doc(hidden)]
+    pub fn start_trial(
+        env: Env,
+        mut options: NodeOptions,
+    ) -> BoxFuture<'static, Result<Arc<Node>, StartError>> {
+        options.lifecycle = None;
+        options.limits.upload_expiry = Duration::from_millis(u64::MAX);
+        Box::pin(start::start(env, options, start::StartPurpose::Trial))
+    }
+
     pub(super) fn new(parts: NodeComponents) -> Arc<Node> {
         let in_cluster = Arc::new(AtomicBool::new(parts.transport.is_none()));
         let node = Arc::new(Node {

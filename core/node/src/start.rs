@@ -60,6 +60,8 @@ use super::{EngineKind, NodeOptions, StartError, background, peer_keys, timekeep
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum StartPurpose {
     Serve,
+    /// Like `Serve`, but nothing expires.
+    Trial,
     /// A restore holds the directory's lock, and adds the data of its rows (`backup::onto_drives`).
     Restore,
 }
@@ -191,7 +193,7 @@ async fn open_directory(
     make_directory(disk, dir)
         .await
         .map_err(StartError::io("create the data directory", dir))?;
-    if purpose == StartPurpose::Serve {
+    if purpose != StartPurpose::Restore {
         begun.lock = Some(lock(disk, dir)?);
         if footprint.locked(disk)? {
             storage::check_room_for_new(disk, &options)?;
@@ -206,8 +208,15 @@ async fn open_directory(
         None
     };
     let storage = open_storage(&env, &options, &booted, begun).await?;
-    let (host, registry, voters) =
-        open_groups(&env, &options, &booted, &storage, transport.as_deref()).await?;
+    let (host, registry, voters) = open_groups(
+        &env,
+        &options,
+        purpose,
+        &booted,
+        &storage,
+        transport.as_deref(),
+    )
+    .await?;
     begun.groups = Some(registry.clone());
     let drives = DriveManager::find(drive_context(&env, &booted, &host, &registry)?).await?;
     if let Some(transport) = &transport {
@@ -223,7 +232,7 @@ async fn open_directory(
         footprint.keep();
     }
     let drives = match purpose {
-        StartPurpose::Serve => drives.open().await?,
+        StartPurpose::Serve | StartPurpose::Trial => drives.open().await?,
         StartPurpose::Restore => drives.open_for_restore().await?,
     };
     _ = host.drives.set(drives.clone());
@@ -246,7 +255,7 @@ async fn open_directory(
         transport,
     });
     match purpose {
-        StartPurpose::Serve => {
+        StartPurpose::Serve | StartPurpose::Trial => {
             timekeeping::start(&node, booted.saved_time);
             background::start(&node);
         }
@@ -368,6 +377,7 @@ async fn open_storage(
 async fn open_groups(
     env: &Env,
     options: &NodeOptions,
+    purpose: StartPurpose,
     booted: &BootState,
     storage: &Arc<Storage>,
     transport: Option<&Transport>,
@@ -417,6 +427,7 @@ async fn open_groups(
     );
     // The boot exchange started before the router existed, and has already registered its jobs.
     router.jobs = booted.jobs.clone();
+    router.is_trial = purpose == StartPurpose::Trial;
     let router = Arc::new(router);
     router.drives.connect(DriveLink {
         node: identity.node,

@@ -26,6 +26,8 @@ Examples:
   minikv server '/mnt/d{1...6}'
   minikv server --config minikv.toml
   minikv server --tls auto
+  # Rehearse a recovery
+  minikv server --trial --data-dir ./restored
   MINIKV_ROOT_SECRET_KEY_FILE=/run/secrets/root MINIKV_ROOT_ACCESS_KEY=root minikv server
 
 Flags override environment variables, which override the config file. To read a variable from a file, set NAME_FILE.

@@ -55,6 +55,10 @@ pub fn is_ready(checks: &[Check]) -> bool {
     checks.iter().all(|check| check.ok || !check.vital)
 }
 
+/// What the banner and the status say about `--trial`.
+pub const TRIAL: &str =
+    "this server is a trial: nothing expires, and no events, replicas or traces are sent";
+
 impl Probes {
     pub fn new(node: Arc<Node>) -> Probes {
         Probes {
@@ -96,8 +100,14 @@ impl Probes {
             .clock()
             .problem()
             .map(|problem| ("clock", Err(problem.to_string())));
+        let trial = self
+            .node
+            .kv()
+            .is_trial()
+            .then(|| ("trial", Err(TRIAL.to_owned())));
         checks
             .chain(clock)
+            .chain(trial)
             .map(|(name, result)| check(name, result))
             .collect()
     }
@@ -129,7 +139,7 @@ fn check(name: &str, result: Result<(), String>) -> Check {
     Check {
         name: name.to_owned(),
         ok: result.is_ok(),
-        vital: !matches!(name, "room" | "clock"),
+        vital: !matches!(name, "room" | "clock" | "trial"),
         why: result.err(),
     }
 }

@@ -60,7 +60,7 @@ pub use minikv_listener::{
     admission, body, connection, http_port, listener, logging, measure, s3_port, shutdown, socket,
     timeouts,
 };
-use minikv_model::config::{LoadedConfig, ServerRole, ServerSettings, weak_root};
+use minikv_model::config::{ConfigError, LoadedConfig, ServerRole, ServerSettings, weak_root};
 use open_store::OpenStore;
 use process::{OperatorInputs, Process};
 use reload::ReadAgain;
@@ -131,6 +131,7 @@ async fn start_and_serve(
         None => DataDir::of_server(&loaded).await?,
     };
     let data_dir = &*opened.insert(data_dir);
+    check_trial(&loaded, data_dir)?;
     if config.role == ServerRole::Node {
         inputs.add_directories(BucketDirectories::find(&data_dir.root)?);
     }
@@ -167,6 +168,19 @@ async fn start_and_serve(
         Err(error) => tracing::error!(%error, "stopped"),
     }
     served
+}
+
+/// The other nodes of a cluster would expire and send what a trial must not.
+fn check_trial(loaded: &ServerSettings, data_dir: &DataDir) -> Result<(), ServeError> {
+    if loaded.added.trial && membership::is_clustered(&loaded.config, &data_dir.root)? {
+        return Err(ServeError::Config(ConfigError::BadValue {
+            key: "trial".to_owned(),
+            value: "true".to_owned(),
+            origin: loaded.origin("trial"),
+            what: "only a single node can be a trial; restore a backup, and serve it without join, initial-nodes, advertise-addr or role".to_owned(),
+        }));
+    }
+    Ok(())
 }
 
 /// Returns `None` for a single node.

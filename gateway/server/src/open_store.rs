@@ -9,7 +9,7 @@ use futures::future::{Either, pending, select};
 use minikv_admin::http::health::Probes;
 use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::Credentials;
-use minikv_model::config::{Config, LoadedConfig, ServerRole, ServerSettings};
+use minikv_model::config::{Config, ServerRole, ServerSettings};
 use minikv_node::Node;
 
 use crate::cluster::{ClusterNode, removed, rollout, waiting};
@@ -165,7 +165,7 @@ impl<'a> OpenStore<'a> {
 }
 
 async fn start_node(
-    loaded: &LoadedConfig,
+    loaded: &ServerSettings,
     cluster: Option<&ClusterNode>,
     data_dir: &DataDir,
 ) -> Result<Arc<Node>, ServeError> {
@@ -182,7 +182,11 @@ async fn start_node(
         }
         None => data_dir.env(),
     };
-    let node = Node::start(env, options).await;
+    let node = if loaded.added.trial {
+        Node::start_trial(env, options).await
+    } else {
+        Node::start(env, options).await
+    };
     let node = node.map_err(|error| ServeError::of_start(error, &loaded.config.data_dir))?;
     let (wanted, actual) = (loaded.config.groups, node.data_groups());
     let is_given = loaded.origin("groups") != minikv_model::config::SettingOrigin::Default;

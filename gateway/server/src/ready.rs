@@ -4,6 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use minikv_admin::http::health::TRIAL;
 use minikv_cluster::kv::Credentials;
 use minikv_model::config::Secret;
 
@@ -96,14 +97,20 @@ pub(crate) async fn announce(
             .is_ok_and(|found| found.is_some()),
         took: started.elapsed(),
     };
-    print(&banner, ready);
+    print(&banner, ready, store.loaded.added.trial);
     service_manager::ready(&format!("serving S3 at {}", banner.s3));
 }
 
-fn print(banner: &Banner<'_>, ready: Ready) {
+fn print(banner: &Banner<'_>, ready: Ready, is_trial: bool) {
+    let (mut text, mut json) = (banner.text(), banner.json());
+    if is_trial {
+        tracing::warn!("{TRIAL}");
+        text.push_str(&format!("\n  WARNING  {TRIAL}\n"));
+        json["trial"] = true.into();
+    }
     let text = match ready {
-        Ready::Text => banner.text(),
-        Ready::Json => format!("{}\n", banner.json()),
+        Ready::Text => text,
+        Ready::Json => format!("{json}\n"),
         Ready::Silent => String::new(),
     };
     let mut stdout = std::io::stdout();

@@ -131,8 +131,12 @@ fn start_audit(store: &OpenStore<'_>) -> Audit {
 fn start_tracing(store: &OpenStore<'_>, tls: bool) -> Arc<Requests> {
     let hosts = Hosts::new(&domains_of(store.config()), tls);
     let named = Arc::new(move |host: &str, path: &str| audited::named(&hosts, host, path));
+    let mut telemetry = store.loaded.telemetry.clone();
+    if store.loaded.added.trial {
+        telemetry.endpoint = None;
+    }
     Arc::new(Requests::start_as_job(
-        &store.loaded.telemetry,
+        &telemetry,
         store.node.id(),
         tls,
         named,

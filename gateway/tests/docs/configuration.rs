@@ -36,7 +36,7 @@ struct Topic {
 const TOPICS: [Topic; 17] = [
     Topic {
         title: "Data",
-        keys: &["data-dir", "engine", "fsync", "fsync-interval-ms"],
+        keys: &["data-dir", "engine", "fsync", "fsync-interval-ms", "trial"],
         example: "data-dir = \"/srv/minikv\"\nfsync = \"always\"",
     },
     Topic {

@@ -13,6 +13,7 @@ mod rules;
 mod setup;
 mod side;
 mod sites;
+mod trial;
 
 use std::time::{Duration, Instant};
 

@@ -376,6 +376,13 @@ impl Kv {
         Box::pin(self.router().set_tenant_rates(tenant, rates))
     }
 
+    /// Whether this is a rehearsal with a copy of a store. Nothing may then be deleted because of its
+    /// age, or sent to the systems that the original uses.
+    #[doc(hidden)]
+    pub fn is_trial(&self) -> bool {
+        self.router().is_trial
+    }
+
     /// The longest recent round trip to another node.
     #[doc(hidden)]
     pub fn longest_round_trip(&self) -> Duration {

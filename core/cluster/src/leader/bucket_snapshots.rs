@@ -63,7 +63,8 @@ pub(super) async fn drop_orphaned_cuts(router: &Router, group: &Group) -> Result
 
 /// Starts the job once this node has a schedule to run, so that other stores never poll.
 pub fn start_schedules_if_needed(router: &Arc<Router>) {
-    if directory_with_schedules(router).is_none()
+    if router.is_trial
+        || directory_with_schedules(router).is_none()
         || router.jobs.statuses().iter().any(|job| job.name == JOB)
     {
         return;

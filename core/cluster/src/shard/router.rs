@@ -29,6 +29,9 @@ pub struct Router {
     map: RwLock<Arc<ShardMap>>,
     pub background: BackgroundWork,
     pub jobs: Jobs,
+    /// See `Kv::is_trial`.
+    #[doc(hidden)]
+    pub is_trial: bool,
     /// Writes that wait for a quota share.
     pub waiting: WaitingWrites,
     pub(crate) put_queues: PutQueues,
@@ -99,6 +102,7 @@ impl Router {
             map: RwLock::new(Arc::new(ShardMap::initial(data_groups))),
             background: BackgroundWork::default(),
             jobs: Jobs::default(),
+            is_trial: false,
             waiting: WaitingWrites::default(),
             put_queues: PutQueues::default(),
             spare_stages: SpareStages::default(),

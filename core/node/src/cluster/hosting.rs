@@ -168,8 +168,10 @@ impl GroupHost {
         group.report_clean_ups_to(jobs);
         if group.id != GroupId::DIRECTORY {
             tasks.push(task::spawn(copies::run(group.clone(), jobs.clone())));
-            let timers = timers::run(group.clone(), self.cluster_cache().clone(), jobs.clone());
-            tasks.push(task::spawn(timers));
+            if !self.router.is_trial {
+                let timers = timers::run(group.clone(), self.cluster_cache().clone(), jobs.clone());
+                tasks.push(task::spawn(timers));
+            }
         }
         if group.peers.is_some() {
             tasks.push(task::spawn(group.clone().follow_raft()));

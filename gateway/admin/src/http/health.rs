@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
 pub use minikv_http::health::{
-    Check, Probes, STORE_HEADER, cluster_tag, has_parameter, is_ready, store_tag,
+    Check, Probes, STORE_HEADER, TRIAL, cluster_tag, has_parameter, is_ready, store_tag,
 };
 
 use super::HttpState;

@@ -54,6 +54,10 @@ added_settings! {
     ///
     /// Set it on every node and gateway. S3 clients then cannot address stored keys that begin with a slash.
     "strip-leading-slashes" => strip_leading_slashes: bool = false,
+    /// Serves a restored directory for a rehearsal: nothing expires, and no events, replicas or traces are sent.
+    ///
+    /// Only a single node can be a trial. See docs/operations/backup.md.
+    "trial" => trial: bool = false,
     /// URL of the Vault or OpenBao server whose transit engine protects the key ring, such as https://vault.example.org:8200.
     ///
     /// With http://, master keys cross the network in plain text. Proxies and redirects are not used. See docs/operations/key-management.md.

@@ -236,6 +236,18 @@ pub(crate) async fn of_in(
     Ok(Some(member))
 }
 
+/// Whether the settings or the directory make this server part of a cluster. Changes nothing.
+pub(crate) fn is_clustered(config: &Config, dir: &DiskPath) -> Result<bool, MemberError> {
+    Ok(config.role == ServerRole::Gateway
+        || config
+            .join
+            .as_ref()
+            .is_some_and(|join| !join.expose().is_empty())
+        || !config.initial_nodes.is_empty()
+        || given(&config.advertise_addr).is_some()
+        || look(dir)?.1.as_ref().is_some_and(MemberFile::is_member))
+}
+
 fn check_cluster(
     config: &Config,
     stored: Option<&StoredNode>,

@@ -38,8 +38,11 @@ struct SyncTasks {
 }
 
 impl Federation {
-    /// The jobs run until the node stops.
+    /// The jobs run until the node stops. A trial runs none.
     pub fn start_jobs(&self) {
+        if self.kv.is_trial() {
+            return;
+        }
         let (this, tasks) = (
             self.clone(),
             Arc::new(tokio::sync::Mutex::new(SyncTasks::default())),

@@ -131,6 +131,9 @@ pub async fn run(
     (wake, is_stopping): (&Notify, &AtomicBool),
 ) {
     let kv = outbound.kv();
+    if kv.is_trial() {
+        return;
+    }
     let mut dispatcher = Dispatcher::new(kv, watermark_row);
     let mut seen_ring = outbound.inner.ring.read().clone();
     while !is_stopping.load(Ordering::Acquire) {

@@ -9,7 +9,8 @@
 //!   (`trace`). User requests never supply an address;
 //! * each change is delivered at least once and in order per key, or its loss is reported (metrics,
 //!   log, `minikv target ls`);
-//! * without targets, the only work is reading two empty tables.
+//! * without targets, the only work is reading two empty tables;
+//! * a trial contacts no target and no site.
 //!
 //! Other ways of sending changes, such as replication, implement `delivery_queue::Receiver` and
 //! `dispatcher::Subscriptions`.
@@ -272,8 +273,17 @@ impl Outbound {
         )
     }
 
+    fn refuse_in_trial(&self) -> Result<(), ChangeError> {
+        if self.inner.kv.is_trial() {
+            let why = "this server is a trial, and contacts no target or site; restart it without --trial";
+            return Err(ChangeError::Invalid(why.to_owned()));
+        }
+        Ok(())
+    }
+
     /// Sends S3's test event, once.
     pub async fn test(&self, name: &str) -> Result<(), TestError> {
+        self.refuse_in_trial()?;
         let (known, _) = self.definition(name).await.map_err(ChangeError::Kv)?;
         let Some(known) = known else {
             return Err(targets::not_found(self, name).await.into());

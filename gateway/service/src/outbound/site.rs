@@ -195,6 +195,7 @@ impl Outbound {
     }
 
     pub(crate) fn store_of(&self, name: &str, site: &Site) -> Result<RemoteStore, ChangeError> {
+        self.refuse_in_trial()?;
         let ring = self.inner.ring.read().clone();
         site.store(name, &ring).map_err(ChangeError::Invalid)
     }

@@ -378,6 +378,12 @@ impl ProblemList<'_> {
                 // These are in the report of every node.
                 "room" | "disk" | "groups" => {}
                 "cluster" if !self.facts.has_quorum() && !self.facts.is_refused => {}
+                "trial" => self.add(
+                    "cluster",
+                    Warning,
+                    why.clone(),
+                    "to put it into service, restart it without --trial",
+                ),
                 "clock" => self.add(
                     "cluster",
                     Warning,

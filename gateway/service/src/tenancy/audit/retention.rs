@@ -31,6 +31,9 @@ pub struct AuditRetention {
 }
 
 pub(super) fn start(audit: Audit, keep: AuditRetention) {
+    if audit.inner.store.kv().is_trial() {
+        return;
+    }
     let jobs = audit.inner.store.kv().jobs().clone();
     // The records written before the last complete round, and the rounds that may still be skipped.
     let last = Arc::new(Mutex::new((0, 0)));
