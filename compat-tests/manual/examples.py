@@ -204,6 +204,7 @@ def imports_and_backups(node: Machine, other: Machine, *_: Machine) -> None:
     expect("changed the password", node.follow("operations/backup.md", ">backup.password", "--new-password-file"))
     node.run("minikv delete vault/a")
     node.values["photos/a.txt"] = "vault/a"
+    expect("1 written", node.follow("operations/backup.md", "./recovered"))
     node.follow("operations/backup.md", "--s3-addr")
     node.wait_for("curl -sf localhost:9004/readyz")
     node.follow("operations/backup.md", "minikv cp")

@@ -1,13 +1,16 @@
-//! `minikv export`: plain files from a running server, a stopped server and a damaged disk.
+//! `minikv export`: plain files from a running server, a stopped server, a damaged disk and a backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use process::{Server, fails, ok};
 
+use crate::backup;
+use crate::groups::{cli, rejected};
 use crate::process;
 use crate::process::damage;
+use crate::replication::side::Side;
 
 /// The modification times of this directory and everything in it.
 fn changes(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
@@ -111,4 +114,117 @@ fn missing_store_is_reported_and_not_created() {
     let (code, says) = fails(home.path(), &["export", "demo", "out", "--stopped"]);
     assert!(code == 3 && says.contains("--data-dir"), "{says}");
     assert_eq!(home.path().read_dir().unwrap().count(), 0);
+}
+
+/// The content and modification time of each file below a directory.
+fn contents(dir: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime)> {
+    let describe = |file: PathBuf| {
+        let modified = file.metadata().unwrap().modified().unwrap();
+        let name = file.strip_prefix(dir).unwrap().to_owned();
+        (name, (std::fs::read(&file).unwrap(), modified))
+    };
+    backup::files(dir).into_iter().map(describe).collect()
+}
+
+#[test]
+fn backup_exports_the_same_files_as_its_server() {
+    if process::five_nodes::skips("kills the server") {
+        return;
+    }
+    let mut side = Side::start();
+    let dir = &side.home.path().to_owned();
+    let large: Vec<u8> = (0..900_000)
+        .flat_map(|n| format!("{n:6}").into_bytes())
+        .collect();
+    let encrypt = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
+                   </ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
+    let folders = [
+        ("plain", "off"),
+        ("compressed", "zstd"),
+        ("both", "lz4"),
+        ("encrypted", "off"),
+    ];
+    for (folder, codec) in folders {
+        side.run(&["bucket", "compression", "photos", codec]);
+        if folder == "both" {
+            side.put("/photos?encryption", encrypt);
+        }
+        for (name, len) in [("empty", 0), ("inline", 5_000), ("chunks", 1_200_000)] {
+            let path = format!("/photos/{folder}/{name}");
+            assert_eq!(side.send("PUT", &path, &[], &large[..len]).0, 200);
+            let source = [("x-amz-copy-source", path.as_str())];
+            assert_eq!(
+                side.send("PUT", &format!("{path}/copy"), &source, b"").0,
+                200
+            );
+        }
+        side.upload(&format!("/photos/{folder}/parts"), &[&large[..], b"end"]);
+    }
+    let puts = (0..20).map(|n| serde_json::json!({ "put": format!("photos/batch/{n}"), "value": format!("value {n}") }));
+    let batch = serde_json::json!({ "do": puts.collect::<Vec<_>>() });
+    std::fs::write(dir.join("batch.json"), batch.to_string()).unwrap();
+    cli(dir, "batch batch.json");
+    side.put("/photos/batch/1", "newer");
+    side.delete("/photos/batch/2");
+    cli(dir, "backup vault");
+    cli(dir, "export photos server");
+    let listed = cli(dir, "export photos --list");
+    side.kill();
+
+    let said = cli(dir, "export photos copy --backup vault");
+    assert!(said.contains("47 written"), "{said}");
+    // `assert_eq!` would print every byte.
+    assert!(contents(&dir.join("copy")) == contents(&dir.join("server")));
+    let said = cli(dir, "export photos server --backup vault");
+    assert!(said.contains("47 already present"), "{said}");
+    let from_backup = cli(dir, "export photos nowhere --backup vault --list");
+    assert_eq!(
+        BTreeSet::from_iter(from_backup.lines()),
+        BTreeSet::from_iter(listed.lines())
+    );
+    assert!(!dir.join("nowhere").exists());
+}
+
+#[test]
+fn export_from_a_backup_needs_only_the_requested_data() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start(dir, &[]);
+    for key in ["wanted", "rotten"] {
+        std::fs::write(dir.join("file"), format!("{key} bytes")).unwrap();
+        cli(dir, &format!("put demo/{key} file"));
+    }
+    let first: serde_json::Value = serde_json::from_str(&cli(dir, "backup vault --json")).unwrap();
+    cli(dir, "delete demo/wanted");
+    cli(dir, "backup vault");
+    drop(server);
+    for file in backup::files(&dir.join("vault")) {
+        let mut bytes = std::fs::read(&file).unwrap();
+        if let Some(at) = bytes.windows(12).position(|found| found == b"rotten bytes") {
+            bytes[at] ^= 1;
+            std::fs::write(&file, bytes).unwrap();
+        }
+    }
+
+    assert_eq!(cli(dir, "export demo/w --backup vault --list").trim(), "");
+    let older = format!("--backup vault --name {}", first["name"].as_str().unwrap());
+    cli(dir, &format!("export demo/w one {older}"));
+    rejected(dir, &format!("export demo all {older}"), "demo/rotten: ");
+    for out in ["one", "all"] {
+        assert_eq!(
+            backup::files(&dir.join(out)),
+            [dir.join(out).join("wanted")]
+        );
+        assert_eq!(
+            std::fs::read(dir.join(out).join("wanted")).unwrap(),
+            b"wanted bytes"
+        );
+    }
+    rejected(
+        dir,
+        "export absent out --backup vault",
+        "has no bucket absent",
+    );
+    rejected(dir, "export demo out --store-region x", "--backup");
+    assert!(!dir.join("out").exists());
 }

@@ -17,6 +17,15 @@ restores() { # [BACKUP-FILE]
   "$bin" restore "$dir/vault" --data-dir "$dir/restored" >/dev/null
   start "$dir/restored"
   python3 "$here/check_data.py" "$s3" fixtureaccess01 fixturesecret0000001 "$here/data-2fc261c.json"
+  for bucket in $("$bin" bucket ls --json --data-dir "$dir/restored" | python3 -c 'import json, sys; print(*(json.loads(line)["name"] for line in sys.stdin))'); do
+    # Both fail for an SSE-C object, and write the others.
+    served=0 read=0
+    "$bin" export "$bucket" "$dir/served" --data-dir "$dir/restored" &>/dev/null || served=$?
+    "$bin" export "$bucket" "$dir/read" --backup "$dir/vault" &>/dev/null || read=$?
+    [ "$served" = "$read" ]
+    diff -r "$dir/served" "$dir/read"
+    rm -r "$dir/served" "$dir/read"
+  done
   if [[ ${1:-} != */backup-1.tar.zst ]]; then
     for key in {1..40}; do [ "$("$bin" get "batch/$key" --data-dir "$dir/restored")" = "value $key" ]; done
   fi

@@ -25,6 +25,7 @@ use minikv_cluster::kv::Credentials;
 use minikv_listener::endpoint::Endpoint;
 use minikv_model::config::{Config, ServerSettings};
 use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_node::standby::{self, PromoteOptions};
 use minikv_node::{
     Node, NodeOptions, RecoverError, Recovery, RecoveryRefused, StartError, lock, recover,
@@ -218,6 +219,35 @@ async fn give_up_others(node: &Node) -> Result<(), OfflineServerError> {
     }
 }
 
+/// The key ring for reading a backup: the file that the settings name, or else the backup's own.
+/// Also returns why keys stay locked, if the KMS did not provide them.
+pub fn ring_for_backup(
+    loaded: &ServerSettings,
+    in_backup: Option<StoredRing>,
+) -> BoxFuture<'_, Result<(KeyRing, Option<String>), ServeError>> {
+    Box::pin(async move {
+        let named = loaded.config.keyring.as_deref();
+        keyring::check(named)?;
+        let stored = match named {
+            Some(path) if keyring::is_named(named) => keyring::read_stored(&path.into())?,
+            _ => in_backup,
+        };
+        let kms = Kms::new(loaded.kms.clone())?;
+        let ring = unlock(&kms, stored).await?;
+        Ok((ring, kms.unlock_error()))
+    })
+}
+
+async fn unlock(kms: &Kms, stored: Option<StoredRing>) -> Result<KeyRing, ServeError> {
+    match stored {
+        Some(ring) => Ok(kms.unlock(&ring).await),
+        // Without a key ring, use a random key. Reading an encrypted object then returns an
+        // explicit error.
+        None => KeyRing::new(keyring::FIRST_KEY, keyring::new_key())
+            .map_err(|error| ServeError::SharedRing(error.into())),
+    }
+}
+
 async fn listen(
     node: Arc<Node>,
     given: &Config,
@@ -226,13 +256,8 @@ async fn listen(
 ) -> Result<(SocketAddr, Credentials, Stopper), ServeError> {
     let root = node.kv().root_credentials().await?;
     keyring::check(given.keyring.as_deref())?;
-    let ring = match keyring::read_stored(&keyring::file_in(data_dir, given.keyring.as_deref()))? {
-        Some(ring) => kms.unlock(&ring).await,
-        // Without a key ring, use a random key. Reading an encrypted object then returns an
-        // explicit error.
-        None => KeyRing::new(keyring::FIRST_KEY, keyring::new_key())
-            .map_err(|error| ServeError::SharedRing(error.into()))?,
-    };
+    let stored = keyring::read_stored(&keyring::file_in(data_dir, given.keyring.as_deref()))?;
+    let ring = unlock(kms, stored).await?;
     let cannot = |cause| ServeError::Io {
         what: "cannot listen on this machine".to_owned(),
         cause,

@@ -11,7 +11,7 @@ mod manual;
 mod restored;
 mod rules;
 mod setup;
-mod side;
+pub mod side;
 mod sites;
 mod trial;
 

@@ -85,6 +85,11 @@ pub fn needed_by(row: &Row) -> Result<Vec<BackupItemRef>, EngineError> {
     Ok(needed)
 }
 
+/// The names of a run's frames, in the order of its bytes.
+pub fn frame_names(run: &ChunkRun) -> impl Iterator<Item = Bytes> + '_ {
+    items_of(run).map(|item| Bytes::copy_from_slice(LocationKey::of(&item).bytes()))
+}
+
 /// The runs of the versions and parts in these rows, each with the key of a row that references it.
 pub(super) fn runs_of(rows: &[Row]) -> Result<BTreeMap<StageId, (Bytes, ChunkRun)>, EngineError> {
     let mut runs = BTreeMap::new();

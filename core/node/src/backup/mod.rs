@@ -32,7 +32,7 @@ pub(crate) mod tests;
 pub(super) use compare::compare;
 pub use distinct::DistinctBytes;
 pub(super) use holds::{Holds, answer, item_named};
-pub use items::{BackupItemRef, needed_by, spaces_of};
+pub use items::{BackupItemRef, frame_names, needed_by, spaces_of};
 pub use onto_drives::RestoreOntoDrives;
 pub use pieces::{PayloadPiece, live_items_of};
 pub use point_in_time::BackupPoint;

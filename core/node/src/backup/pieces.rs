@@ -68,7 +68,8 @@ impl PayloadPiece {
         })
     }
 
-    fn name(&self) -> Bytes {
+    /// Its name in a backup.
+    pub fn name(&self) -> Bytes {
         let mut name = Vec::with_capacity(NAME_LEN);
         name.put_u8(TAG);
         name.put_u16(self.payload.group.0);

@@ -24,6 +24,7 @@ mod manifest;
 mod page;
 mod password;
 mod prune;
+pub(crate) mod reader;
 pub mod restore;
 mod resume;
 mod schedule;
@@ -44,7 +45,7 @@ use clap::Args;
 use indicatif::BinaryBytes;
 use minikv_model::config::Environment;
 
-use self::bucket::BackupBucketArgs;
+pub(crate) use self::bucket::BackupBucketArgs;
 use self::destination::{BackupDestination, BackupStorage};
 use self::job::BackupJob;
 use self::manifest::{FINISHED, Manifest};

@@ -303,7 +303,7 @@ pub(crate) fn keyring_advice(ring: Option<&StoredRing>) -> String {
     }
 }
 
-fn keyring_of(store: &BackedUpStore) -> Result<Option<StoredRing>, Failure> {
+pub(super) fn keyring_of(store: &BackedUpStore) -> Result<Option<StoredRing>, Failure> {
     let ring = store.keyring.as_deref().map(StoredRing::parse);
     ring.transpose()
         .map_err(|error| Failure::new(Exit::Failure, error.to_string()))

@@ -6,12 +6,14 @@
 //! * an existing file with the same size and time is skipped, so an interrupted export resumes;
 //! * nothing is deleted; an unreadable object is reported, and the export continues.
 //!
-//! Elsewhere: file names (`file_names`), reading the data directory of a stopped server (`stopped`).
+//! Elsewhere: file names (`file_names`), reading the data directory of a stopped server (`stopped`) or a
+//! backup (`from_backup`).
 
 mod file_names;
+mod from_backup;
 mod stopped;
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -23,6 +25,9 @@ use minikv_model::config::Environment;
 use minikv_model::object::dates;
 use minikv_service::outbound::xml::{Element, url_decoded};
 
+use self::from_backup::BackupExport;
+use super::backup::BackupBucketArgs;
+use super::backup::reader::BackupReader;
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection, strip_scheme};
 use super::exit::{Exit, Failure};
@@ -40,13 +45,27 @@ Examples:
   minikv export photos ./photos
   minikv export photos/2026/ ./photos
   # Export from a stopped server, even a damaged one
-  minikv export photos ./photos --stopped --data-dir /mnt/old-disk")]
+  minikv export photos ./photos --stopped --data-dir /mnt/old-disk
+  # Get one file back from a backup, without a server
+  minikv export photos/2026/a.jpg ./photos --backup /mnt/backup
+  minikv export photos --backup /mnt/backup --name 20261224 --list")]
+#[command(mut_group("BackupBucketArgs", |group| group.requires("backup")))]
 pub struct ExportArgs {
     /// BUCKET or BUCKET/PREFIX to export
     #[arg(value_name = "BUCKET")]
     from: String,
     /// Output directory; created if necessary
-    dir: PathBuf,
+    #[arg(required_unless_present = "list")]
+    dir: Option<PathBuf>,
+    /// List the objects instead of writing them
+    #[arg(long, alias = "dry-run")]
+    list: bool,
+    /// Read from a backup instead of a server: a directory, or s3://BUCKET/PREFIX
+    #[arg(long, value_name = "DESTINATION", conflicts_with_all = ["stopped", "drives", "endpoint", "profile"])]
+    backup: Option<String>,
+    /// Name or name prefix of the backup; defaults to the latest
+    #[arg(long, value_name = "NAME", requires = "backup", conflicts_with_all = ["stopped", "endpoint", "profile"])]
+    name: Option<String>,
     /// Read directly from the data directory of a stopped server or standby, without modifying it
     #[arg(long, conflicts_with = "profile")]
     stopped: bool,
@@ -55,12 +74,14 @@ pub struct ExportArgs {
     drives: Option<String>,
     #[command(flatten)]
     target: ConnectionArgs,
+    #[command(flatten)]
+    bucket: BackupBucketArgs,
 }
 
 struct Object {
     key: String,
     size: u64,
-    modified: SystemTime,
+    modified_ms: u64,
 }
 
 #[derive(Default)]
@@ -69,56 +90,143 @@ struct ExportSummary {
     bytes: u64,
     there: u64,
     failed: u64,
+    /// Damage may have hidden some objects from the listing.
+    is_incomplete: bool,
 }
 
-pub async fn run(mut args: ExportArgs, output: Output) -> Result<(), Failure> {
-    args.dir = drive_list::one_directory("the output directory", &args.dir)?;
-    let environment = Environment::of_process();
-    let (target, stopped) = match args.stopped {
-        true => {
-            let (target, stopped) =
-                stopped::open(&args.target, args.drives.as_deref(), &environment, output).await?;
-            (target, Some(stopped))
+impl ExportSummary {
+    /// Counts the result of `write`, and reports a failure.
+    fn count(
+        &mut self,
+        bucket: &str,
+        object: &Object,
+        written: Result<bool, Failure>,
+        bar: &ProgressBar,
+        output: Output,
+    ) {
+        match written {
+            Ok(true) => {
+                self.written += 1;
+                self.bytes += object.size;
+            }
+            Ok(false) => self.there += 1,
+            Err(mut failure) => {
+                self.failed += 1;
+                failure.what = format!("{bucket}/{}: {}", visible(&object.key), failure.what);
+                bar.suspend(|| output.warn(&failure));
+            }
         }
-        false => {
-            let target = ServerConnection::find(&args.target, &environment, Prefer::Environment)?;
-            (target, None)
-        }
-    };
-    let client = CliClient::new(target)?;
-    let from = strip_scheme(&args.from).unwrap_or(&args.from);
-    let (bucket, prefix) = from.split_once('/').unwrap_or((from, ""));
-    let cannot = |cause| Failure::io(format!("cannot create {}", args.dir.display()), &cause);
-    fs::create_dir_all(&args.dir).map_err(cannot)?;
-    let export = all(&client, bucket, prefix, &args.dir, output);
-    let done = interrupt::with_cleanup(export, async {}).await?;
-    let text = format!(
-        "{from} -> {}: {} written ({} bytes), {} already present",
-        args.dir.display(),
-        done.written,
-        done.bytes,
-        done.there
-    );
-    let json = serde_json::json!({ "written": done.written, "bytes": done.bytes, "there": done.there, "failed": done.failed });
-    output.answer(|| text, || json)?;
-    match done.failed {
-        0 if stopped.is_some_and(|stopped| !stopped.losses.is_empty()) => Err(Failure::new(
-            Exit::Failure,
-            "some requests were lost to the damage, so objects may be missing or outdated; see the lines above",
-        )),
-        0 => Ok(()),
-        failed => Err(Failure::new(
-            Exit::Failure,
-            format!("{failed} objects could not be written; see the lines above"),
-        )),
     }
 }
 
+pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
+    let dir = match &args.dir {
+        Some(dir) if !args.list => Some(drive_list::one_directory("the output directory", dir)?),
+        _ => None,
+    };
+    let dir = dir.as_deref();
+    let from = strip_scheme(&args.from).unwrap_or(&args.from);
+    let (bucket, prefix) = from.split_once('/').unwrap_or((from, ""));
+    let (done, backup) = match &args.backup {
+        Some(place) => {
+            let reader = BackupReader::open(place, &args.bucket, args.name.as_deref()).await?;
+            let export = BackupExport::new(&reader, bucket, output).await?;
+            let done = into_directory(dir, export.all(prefix, dir)).await?;
+            (done, Some(reader.name().to_owned()))
+        }
+        None => (from_server(&args, bucket, prefix, dir, output).await?, None),
+    };
+    if let Some(dir) = dir {
+        let mut json = serde_json::json!({ "written": done.written, "bytes": done.bytes, "there": done.there, "failed": done.failed });
+        let mut from = from.to_owned();
+        if let Some(name) = &backup {
+            from.push_str(&format!(" in backup {name}"));
+            json["backup"] = name.as_str().into();
+        }
+        let text = format!(
+            "{from} -> {}: {} written ({} bytes), {} already present",
+            dir.display(),
+            done.written,
+            done.bytes,
+            done.there
+        );
+        output.answer(|| text, || json)?;
+    }
+    let what = match (done.failed, done.is_incomplete, backup) {
+        (0, false, _) => return Ok(()),
+        (0, true, None) => {
+            "some requests were lost to the damage, so objects may be missing or outdated"
+                .to_owned()
+        }
+        (0, true, Some(_)) => {
+            "some of the backup's metadata cannot be read, so objects may be missing".to_owned()
+        }
+        (failed, ..) => format!("{failed} objects could not be written"),
+    };
+    Err(Failure::new(
+        Exit::Failure,
+        format!("{what}; see the lines above"),
+    ))
+}
+
+/// Creates the directory and runs the export. Without a directory, the export only prints, and has
+/// nothing to clean up.
+async fn into_directory(
+    dir: Option<&Path>,
+    export: impl Future<Output = Result<ExportSummary, Failure>>,
+) -> Result<ExportSummary, Failure> {
+    let Some(dir) = dir else {
+        return export.await;
+    };
+    let cannot = |cause| Failure::io(format!("cannot create {}", dir.display()), &cause);
+    fs::create_dir_all(dir).map_err(cannot)?;
+    interrupt::with_cleanup(export, async {}).await
+}
+
+async fn from_server(
+    args: &ExportArgs,
+    bucket: &str,
+    prefix: &str,
+    dir: Option<&Path>,
+    output: Output,
+) -> Result<ExportSummary, Failure> {
+    let environment = Environment::of_process();
+    let (target, stopped) = if args.stopped {
+        let (target, stopped) =
+            stopped::open(&args.target, args.drives.as_deref(), &environment, output).await?;
+        (target, Some(stopped))
+    } else {
+        let target = ServerConnection::find(&args.target, &environment, Prefer::Environment)?;
+        (target, None)
+    };
+    let client = CliClient::new(target)?;
+    let mut done = into_directory(dir, all(&client, bucket, prefix, dir, output)).await?;
+    done.is_incomplete = stopped.is_some_and(|stopped| !stopped.losses.is_empty());
+    Ok(done)
+}
+
+fn list(objects: &[Object], output: Output) -> Result<(), Failure> {
+    for Object {
+        key,
+        size,
+        modified_ms,
+    } in objects
+    {
+        let modified = dates::rfc3339(*modified_ms);
+        output.answer_or_stop(
+            || format!("{modified} {size:>12} {}", visible(key)),
+            || serde_json::json!({ "key": key, "size": size, "modified": modified }),
+        )?;
+    }
+    Ok(())
+}
+
+/// Without a directory, only lists the objects.
 async fn all(
     client: &CliClient,
     bucket: &str,
     prefix: &str,
-    dir: &Path,
+    dir: Option<&Path>,
     output: Output,
 ) -> Result<ExportSummary, Failure> {
     let mut done = ExportSummary::default();
@@ -135,32 +243,29 @@ async fn all(
         }
         let page = client.send_xml(call).await?;
         let objects: Vec<Object> = page.all("Contents").filter_map(object).collect();
-        bar.inc_length(objects.iter().map(|object| object.size).sum());
-        let bar = &bar;
-        let writes = objects
-            .iter()
-            .map(|object| async move { (object, write(client, bucket, object, dir, bar).await) });
-        let mut writes = stream::iter(writes).buffer_unordered(PARALLEL);
-        while let Some((object, written)) = writes.next().await {
-            match written {
-                Ok(true) => {
-                    done.written += 1;
-                    done.bytes += object.size;
-                }
-                Ok(false) => done.there += 1,
-                // The other objects would fail too.
-                Err(failure)
-                    if failure.exit == Exit::Unavailable
-                        && !is_served(client, bucket, object).await =>
-                {
-                    return Err(failure);
-                }
-                Err(mut failure) => {
-                    done.failed += 1;
-                    failure.what = format!("{bucket}/{}: {}", visible(&object.key), failure.what);
-                    bar.suspend(|| output.warn(&failure));
+        if let Some(dir) = dir {
+            bar.inc_length(objects.iter().map(|object| object.size).sum());
+            let bar = &bar;
+            let writes = objects.iter().map(|object| async move {
+                let fill =
+                    async |file: &mut File| download(client, bucket, object, file, bar).await;
+                (object, write(object, dir, bar, fill).await)
+            });
+            let mut writes = stream::iter(writes).buffer_unordered(PARALLEL);
+            while let Some((object, written)) = writes.next().await {
+                match written {
+                    // The other objects would fail too.
+                    Err(failure)
+                        if failure.exit == Exit::Unavailable
+                            && !is_served(client, bucket, object).await =>
+                    {
+                        return Err(failure);
+                    }
+                    written => done.count(bucket, object, written, bar, output),
                 }
             }
+        } else {
+            list(&objects, output)?;
         }
         token = page.text_of("NextContinuationToken").to_owned();
         if page.text_of("IsTruncated") != "true" || token.is_empty() {
@@ -181,48 +286,50 @@ async fn is_served(client: &CliClient, bucket: &str, object: &Object) -> bool {
 
 /// `None` if the listing entry cannot be parsed.
 fn object(line: &Element) -> Option<Object> {
-    let modified = dates::parse_rfc3339(line.text_of("LastModified"))?;
     Some(Object {
         key: url_decoded(line.text_of("Key")),
         size: line.text_of("Size").parse().ok()?,
-        modified: SystemTime::UNIX_EPOCH + Duration::from_millis(modified),
+        modified_ms: dates::parse_rfc3339(line.text_of("LastModified"))?,
     })
 }
 
-/// Returns false if the file is already up to date.
-async fn write(
+async fn download(
     client: &CliClient,
     bucket: &str,
     object: &Object,
-    dir: &Path,
+    file: &mut File,
     bar: &ProgressBar,
-) -> Result<bool, Failure> {
-    let cannot = |cause| Failure::io("cannot write its file", &cause);
-    let path = file_names::path(&object.key);
-    let place = || file_names::make_place(dir, &path).map_err(cannot);
-    let is_there = fs::metadata(place()?).is_ok_and(|there| {
-        there.len() == object.size && there.modified().is_ok_and(|time| time == object.modified)
-    });
-    if is_there {
-        bar.inc(object.size);
-        return Ok(false);
-    }
+) -> Result<(), Failure> {
     let call = ClientCall::new(Method::GET)
         .bucket(bucket)
         .key(&object.key)
         .header("x-amz-checksum-mode", "ENABLED");
     let (head, body) = client.open(call).await?.into_parts();
+    get::copy(client, &head.headers, body, file, bar, "its file").await?;
+    Ok(())
+}
+
+/// Writes an object's file with `fill`. Returns false if the file is already up to date.
+async fn write(
+    object: &Object,
+    dir: &Path,
+    bar: &ProgressBar,
+    fill: impl AsyncFnOnce(&mut File) -> Result<(), Failure>,
+) -> Result<bool, Failure> {
+    let cannot = |cause| Failure::io("cannot write its file", &cause);
+    let path = file_names::path(&object.key);
+    let place = || file_names::make_place(dir, &path).map_err(cannot);
+    let modified = SystemTime::UNIX_EPOCH + Duration::from_millis(object.modified_ms);
+    let is_there = fs::metadata(place()?).is_ok_and(|there| {
+        there.len() == object.size && there.modified().is_ok_and(|time| time == modified)
+    });
+    if is_there {
+        bar.inc(object.size);
+        return Ok(false);
+    }
     let mut partial = PartialFile::create(&place()?).map_err(cannot)?;
-    get::copy(
-        client,
-        &head.headers,
-        body,
-        &mut partial.file,
-        bar,
-        "its file",
-    )
-    .await?;
-    partial.file.set_modified(object.modified).map_err(cannot)?;
+    fill(&mut partial.file).await?;
+    partial.file.set_modified(modified).map_err(cannot)?;
     // Another object may have created a directory with this name in the meantime. Nothing can
     // interleave from here on.
     partial.finish(&place()?).map_err(cannot)?;

@@ -266,9 +266,18 @@ pub(super) fn unwrap(
     key: &[u8],
     customer: Option<&CustomerKey>,
 ) -> Result<DataKey, OpError> {
+    unwrap_with(&ctx.ring(), encryption, bucket, key, customer)
+}
+
+pub(super) fn unwrap_with(
+    ring: &KeyRing,
+    encryption: &Encryption,
+    bucket: u64,
+    key: &[u8],
+    customer: Option<&CustomerKey>,
+) -> Result<DataKey, OpError> {
     let Encryption { guard, wrapped, .. } = encryption;
-    let ring = ctx.ring();
-    let opened = holder(&ring, guard, customer)?.unwrap(wrapped, &guard.binding(bucket, key));
+    let opened = holder(ring, guard, customer)?.unwrap(wrapped, &guard.binding(bucket, key));
     opened.map_err(|_| match guard {
         Guard::Customer => EncryptionError::WrongKey.into(),
         _ => OpError::Damaged {

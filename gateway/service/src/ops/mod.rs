@@ -160,6 +160,7 @@ pub use quotas::{
 };
 pub use range::{MAX_VALUE_BYTES, RangeLine, RangeObjects, RangeReply, RangeStart, range_objects};
 pub use rate_limits::{change_rate_limits, follow_rate_limits, rate_limits};
+pub use reading::decode_version;
 pub use remaining_ttl::{WithTtl, get_with_ttl, head_with_ttl};
 pub use renew_object::{RenewObject, renew_object};
 pub use replication::{

@@ -3,10 +3,12 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use minikv_model::object::compression::{self, Codec};
-use minikv_model::object::encryption::keys::{CustomerKey, KeySalt};
+use minikv_model::object::encryption::keys::{CustomerKey, DataKey, KeySalt};
 use minikv_model::object::encryption::pieces;
+use minikv_model::object::encryption::ring::KeyRing;
 use minikv_model::object::record::{ObjectRecord, PartRecord};
 
 use crate::ops::authorize::AuthorizedBucket;
@@ -119,22 +121,9 @@ impl Readable<'_> {
             }
         };
         let stretches = self.stretches().await?;
-        let sealed = || stretches.iter().map(PartLayout::sealed).collect();
-        let packed = || stretches.iter().map(PartLayout::packed).collect();
         let key = String::from_utf8_lossy(&version.key).into_owned();
-
         let stored = store.stored(version);
-        let content = match (data_key, record.compression) {
-            (None, _) => Unpacked::new(stored, packed(), key).read(range).await,
-            (Some(data_key), None) => {
-                let opened = Unsealed::new(stored, data_key, sealed(), key);
-                opened.read(range).await
-            }
-            (Some(data_key), Some(_)) => {
-                let opened = Unsealed::new(stored, data_key, sealed(), key.clone());
-                Unpacked::new(opened, packed(), key).read(range).await
-            }
-        };
+        let content = decode_range(stored, data_key, record, &stretches, key, range).await;
         content.map_err(|error| self.failed(error))
     }
 
@@ -151,19 +140,80 @@ impl Readable<'_> {
             looked_up = parts.map_err(|error| self.failed(error))?;
             &looked_up
         };
-        let stretch = |part: &Part| {
-            let stretch = PartLayout::of_part(part, record.encryption.is_some());
-            stretch.map_err(|what| {
-                let what = format!("part {}: {what}", part.number);
-                self.failed(KvError::Damaged(what))
-            })
-        };
-        parts.iter().map(stretch).collect()
+        PartLayout::of_parts(record, parts).map_err(|error| self.failed(error))
     }
 
     fn failed(&self, error: KvError) -> OpError {
         let key = String::from_utf8_lossy(&self.version.key);
         OpError::reading(error, &self.bucket.name, &key)
+    }
+}
+
+/// Decodes a whole version that is not in a running store, such as one in a backup. `parts` are all
+/// of its parts, and `bucket` is only for errors.
+pub async fn decode_version<S: Stage>(
+    ring: &KeyRing,
+    bucket: &str,
+    version: &Version,
+    parts: &[Part],
+    stored: S,
+) -> Result<ContentBytes, OpError> {
+    let key = String::from_utf8_lossy(&version.key);
+    let failed = |error: KvError| OpError::reading(error, bucket, &key);
+    let record = ObjectRecord::decode(&version.new.meta)
+        .map_err(|error| failed(KvError::Damaged(error.to_string())))?;
+    let data_key = match &record.encryption {
+        Some(sealed) => Some(encryption::unwrap_with(
+            ring,
+            sealed,
+            version.bucket.0,
+            &version.key,
+            None,
+        )?),
+        None => None,
+    };
+    let size = record.size(version.new.size);
+    if size == 0 {
+        return Ok(ContentBytes::Bytes(Bytes::new()));
+    }
+    let stretches = match version.parts {
+        0 => vec![PartLayout::of_object(&record, version.new.size)],
+        _ => PartLayout::of_parts(&record, parts).map_err(failed)?,
+    };
+    let content = decode_range(
+        stored,
+        data_key,
+        &record,
+        &stretches,
+        key.to_string(),
+        0..size,
+    )
+    .await;
+    content.map_err(failed)
+}
+
+/// Reads `range` of the plaintext through the stages that the record specifies.
+async fn decode_range<S: Stage>(
+    stored: S,
+    data_key: Option<DataKey>,
+    record: &ObjectRecord,
+    stretches: &[PartLayout],
+    key: String,
+    range: Range<u64>,
+) -> Result<ContentBytes, KvError> {
+    let sealed = || stretches.iter().map(PartLayout::sealed).collect();
+    let packed = || stretches.iter().map(PartLayout::packed).collect();
+    match (data_key, record.compression) {
+        (None, None) => stored.read(range).await,
+        (None, Some(_)) => Unpacked::new(stored, packed(), key).read(range).await,
+        (Some(data_key), None) => {
+            let opened = Unsealed::new(stored, data_key, sealed(), key);
+            opened.read(range).await
+        }
+        (Some(data_key), Some(_)) => {
+            let opened = Unsealed::new(stored, data_key, sealed(), key.clone());
+            Unpacked::new(opened, packed(), key).read(range).await
+        }
     }
 }
 
@@ -186,6 +236,14 @@ impl PartLayout {
             opened: record.unsealed(stored),
             plain: record.size(stored),
         }
+    }
+
+    fn of_parts(record: &ObjectRecord, parts: &[Part]) -> Result<Vec<PartLayout>, KvError> {
+        let layout = |part: &Part| {
+            PartLayout::of_part(part, record.encryption.is_some())
+                .map_err(|what| KvError::Damaged(format!("part {}: {what}", part.number)))
+        };
+        parts.iter().map(layout).collect()
     }
 
     fn of_part(part: &Part, encrypted: bool) -> Result<PartLayout, String> {

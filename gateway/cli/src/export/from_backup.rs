@@ -1,0 +1,208 @@
+//! `--backup`: exports from a backup instead of a server, one shard at a time.
+//!
+//! Always true: the data passes through the server's own decoding stages, so the files are those that
+//! a restored server would give.
+//!
+//! Elsewhere: finding rows and data in the backup (`backup::reader`).
+
+use std::fs::File;
+use std::io::Write;
+use std::ops::Range;
+use std::path::Path;
+
+use bytes::Bytes;
+use futures::future::try_join;
+use futures::{StreamExt, TryStreamExt, stream};
+use indicatif::ProgressBar;
+use minikv_base::ids::{BucketId, VShard};
+use minikv_base::types::KvError;
+use minikv_model::config::sources::ConfigArguments;
+use minikv_model::config::{Environment, load};
+use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::record::ListedRecord;
+use minikv_server::offline;
+use minikv_service::ops::decode_version;
+use minikv_service::store::{ContentBytes, Stage};
+use minikv_state::keys;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{ExportSummary, Object, PARALLEL};
+use crate::backup::reader::{BackedUpObject, BackupReader};
+use crate::exit::{Exit, Failure, chain};
+use crate::output::{Output, visible};
+
+pub(super) struct BackupExport<'a> {
+    reader: &'a BackupReader,
+    bucket: &'a str,
+    id: BucketId,
+    output: Output,
+}
+
+impl<'a> BackupExport<'a> {
+    pub async fn new(
+        reader: &'a BackupReader,
+        bucket: &'a str,
+        output: Output,
+    ) -> Result<BackupExport<'a>, Failure> {
+        let id = reader.bucket(bucket).await?;
+        Ok(BackupExport {
+            reader,
+            bucket,
+            id,
+            output,
+        })
+    }
+
+    /// Without a directory, only lists the objects.
+    pub async fn all(&self, prefix: &str, dir: Option<&Path>) -> Result<ExportSummary, Failure> {
+        let target = match dir {
+            Some(dir) => Some((dir, self.key_ring().await?)),
+            None => None,
+        };
+        let (mut done, bar) = (ExportSummary::default(), self.output.progress_bar(0));
+        for vshard in (0..=u8::MAX).map(VShard) {
+            let mut range = keys::currents(vshard, self.id, prefix.as_bytes());
+            loop {
+                let found = match self.reader.objects(&mut range).await {
+                    Ok(Some(found)) => found,
+                    Ok(None) => break,
+                    Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
+                    // The other shards have pages of their own.
+                    Err(failure) => {
+                        done.is_incomplete = true;
+                        bar.suspend(|| self.output.warn(&failure));
+                        break;
+                    }
+                };
+                let objects = found
+                    .iter()
+                    .map(describe)
+                    .collect::<Result<Vec<Object>, Failure>>()?;
+                let Some((dir, ring)) = &target else {
+                    super::list(&objects, self.output)?;
+                    continue;
+                };
+                bar.inc_length(objects.iter().map(|object| object.size).sum());
+                let bar = &bar;
+                let writes = objects
+                    .iter()
+                    .zip(&found)
+                    .map(|(object, found)| async move {
+                        let fill = async |file: &mut File| self.copy(ring, found, file, bar).await;
+                        (object, super::write(object, dir, bar, fill).await)
+                    });
+                let mut writes = stream::iter(writes).buffer_unordered(PARALLEL);
+                while let Some((object, written)) = writes.next().await {
+                    match written {
+                        Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
+                        written => done.count(self.bucket, object, written, bar, self.output),
+                    }
+                }
+            }
+        }
+        bar.finish_and_clear();
+        Ok(done)
+    }
+
+    async fn key_ring(&self) -> Result<KeyRing, Failure> {
+        let loaded = load(&ConfigArguments::default(), &Environment::of_process())?;
+        let (ring, kms_error) = offline::ring_for_backup(&loaded, self.reader.keyring()?)
+            .await
+            .map_err(|error| Failure::new(Exit::Failure, chain(&error)))?;
+        if let Some(why) = kms_error {
+            let what = format!("encrypted objects cannot be read: {why}");
+            self.output.warn(&Failure::new(Exit::Failure, what));
+        }
+        Ok(ring)
+    }
+
+    async fn copy(
+        &self,
+        ring: &KeyRing,
+        object: &BackedUpObject,
+        file: &mut File,
+        bar: &ProgressBar,
+    ) -> Result<(), Failure> {
+        let (mut data, parts) = self.reader.data(object).await?;
+        let (sender, mut requests) = mpsc::channel::<ReadRequest>(1);
+        let serve = async {
+            while let Some((range, reply)) = requests.recv().await {
+                if reply.send(data.read(range).await?).is_err() {
+                    break;
+                }
+            }
+            Ok::<(), Failure>(())
+        };
+        let decode = async {
+            let content = decode_version(
+                ring,
+                self.bucket,
+                &object.version,
+                &parts,
+                Requester(sender),
+            )
+            .await
+            .map_err(|error| Failure::new(Exit::Failure, chain(&error)))?;
+            let mut decoded = content
+                .into_stream()
+                .map_err(|error| Failure::new(Exit::Failure, chain(&error)));
+            while let Some(bytes) = decoded.try_next().await? {
+                file.write_all(&bytes)
+                    .map_err(|cause| Failure::io("cannot write its file", &cause))?;
+                bar.inc(bytes.len() as u64);
+            }
+            Ok::<(), Failure>(())
+        };
+        try_join(serve, decode).await.map(drop)
+    }
+}
+
+fn describe(object: &BackedUpObject) -> Result<Object, Failure> {
+    let version = &object.version;
+    let key = String::from_utf8_lossy(&version.key).into_owned();
+    let record = ListedRecord::decode(version.new.meta.clone())
+        .map_err(|error| Failure::new(Exit::Failure, format!("{}: {error}", visible(&key))))?;
+    Ok(Object {
+        key,
+        size: record.size(version.new.size),
+        modified_ms: version.modified_ms,
+    })
+}
+
+type ReadRequest = (Range<u64>, oneshot::Sender<Bytes>);
+
+/// The first decoding stage. Its streams must be `Send` and borrow nothing, so they request their
+/// bytes from the task that has the backup.
+#[derive(Clone)]
+struct Requester(mpsc::Sender<ReadRequest>);
+
+impl Requester {
+    /// Returns the first bytes of the range.
+    async fn request(&self, range: Range<u64>) -> Result<Bytes, KvError> {
+        let closed = || KvError::Unavailable("the backup is no longer being read".to_owned());
+        let (reply, replied) = oneshot::channel();
+        self.0.send((range, reply)).await.map_err(|_| closed())?;
+        replied.await.map_err(|_| closed())
+    }
+}
+
+impl Stage for Requester {
+    async fn read(&self, range: Range<u64>) -> Result<ContentBytes, KvError> {
+        let Range { start, end } = range;
+        let first = self.request(start..end).await?;
+        let state = (self.clone(), start + first.len() as u64);
+        let rest = stream::try_unfold(state, move |(this, start)| async move {
+            if start == end {
+                return Ok(None);
+            }
+            let bytes = this.request(start..end).await?;
+            let next = start + bytes.len() as u64;
+            Ok::<_, KvError>(Some((bytes, (this, next))))
+        });
+        Ok(ContentBytes::Stream {
+            first,
+            rest: rest.boxed(),
+            len: end - start,
+        })
+    }
+}
