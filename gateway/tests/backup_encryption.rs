@@ -173,6 +173,33 @@ fn lost_copy_of_the_key_is_rewritten_and_a_lost_key_is_never_replaced() {
 }
 
 #[test]
+fn unreadable_key_is_never_overwritten_and_is_recorded_as_damage() {
+    for command in [BACKUP.to_owned(), format!("{BACKUP} --verify")] {
+        let store = Store::start();
+        store.json(BACKUP);
+        let [first, second] = store.key_files();
+        // Not even root can open a link to itself.
+        let make_unreadable = |file: &Path| {
+            fs::remove_file(file).unwrap();
+            std::os::unix::fs::symlink(file, file).unwrap();
+        };
+        make_unreadable(&first);
+        let done = run(store.home.path(), &words(&command));
+        let said = text(&done.stderr);
+        assert!(done.status.success(), "{said}");
+        assert!(said.contains("only one copy"), "{said}");
+        assert!(first.is_symlink());
+
+        make_unreadable(&second);
+        let said = store.fails(&command).1;
+        assert!(said.contains("make that file readable"), "{said}");
+        let root = Key::of_root(store.home.path());
+        let (_, history) = root.ask(&store.server, "GET", "/admin/v1/backup-history", "");
+        assert_eq!(history["damaged"], true, "{command}");
+    }
+}
+
+#[test]
 fn block_that_fails_authentication_is_damage() {
     let store = Store::start();
     store.json(BACKUP);

@@ -155,7 +155,12 @@ impl BackupBucket {
         match self.connection.download(call, range).await {
             Err(failure) if is_refusal(&failure) => {
                 let what = format!("cannot read {file} of the backup: {}", failure.what);
-                Err(as_damage(Failure::new(failure.exit, what)))
+                // Callers give up on the whole destination if it is unavailable.
+                let exit = match failure.exit {
+                    Exit::Unavailable => Exit::Failure,
+                    exit => exit,
+                };
+                Err(as_damage(Failure::new(exit, what)))
             }
             read => read,
         }

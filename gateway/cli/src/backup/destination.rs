@@ -70,6 +70,15 @@ pub fn is_damage(failure: &Failure) -> bool {
     failure.code.as_deref() == Some(DAMAGED)
 }
 
+/// The damage, if a failure of `read_raw` proves that the bytes do not exist.
+pub fn absence(file: &str, failure: &Failure) -> Option<Failure> {
+    match (failure.exit, failure.code.as_deref()) {
+        (Exit::NotFound, _) => Some(damaged(file, "is missing")),
+        (_, Some("InvalidRange")) => Some(damaged(file, "is too short")),
+        _ => None,
+    }
+}
+
 impl BackupStorage {
     pub fn find(
         text: &str,
@@ -140,17 +149,18 @@ impl BackupStorage {
 
     /// Returns fewer bytes if the file ends before the range does.
     pub async fn read(&self, file: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
-        let read = match self {
+        let read = self.read_raw(file, range).await;
+        read.map_err(|failure| absence(file, &failure).unwrap_or(failure))
+    }
+
+    /// Like `read`, for a caller that tells an unreadable file from an absent one (`absence`).
+    pub async fn read_raw(&self, file: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
+        match self {
             BackupStorage::Bucket(bucket) => bucket.read(file, range).await,
             BackupStorage::Dir(dir) => {
                 on_file("read", dir.join(file), move |at| read(at, range)).await
             }
-        };
-        read.map_err(|failure| match (failure.exit, failure.code.as_deref()) {
-            (Exit::NotFound, _) => damaged(file, "is missing"),
-            (_, Some("InvalidRange")) => damaged(file, "is too short"),
-            _ => failure,
-        })
+        }
     }
 
     pub async fn delete(&self, file: &str) -> Result<(), Failure> {

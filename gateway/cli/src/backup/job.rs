@@ -90,7 +90,10 @@ impl<'a> BackupJob<'a> {
                 bucket.connection.renew_keys(Duration::from_secs(1)).await?;
             }
         }
-        self.place.prepare(self.output).await?;
+        if let Err(failure) = self.place.prepare(self.output).await {
+            self.record_unreadable_backup(&failure).await;
+            return Err(failure);
+        }
         let is_new = self.check_destination(&server, has_record).await?;
         let mut taken = self.take(&server, self.args.full, is_new).await?;
         let mut verified = false;
@@ -259,10 +262,18 @@ impl<'a> BackupJob<'a> {
         self.known.is_damaged() || (self.args.every.is_some() && is_old)
     }
 
-    /// Records damage if the manifest of the server's last backup is unreadable.
     pub async fn backup_to_verify(&mut self) -> Result<Manifest, Failure> {
         let chosen = Manifest::chosen(self.place, self.args.name.as_deref()).await;
-        if chosen.as_ref().is_err_and(is_damage)
+        if let Err(failure) = &chosen {
+            self.record_unreadable_backup(failure).await;
+        }
+        chosen
+    }
+
+    /// After damage to a manifest or to the destination's key, records whether that has made the
+    /// server's last backup unreadable.
+    async fn record_unreadable_backup(&mut self, cause: &Failure) {
+        if is_damage(cause)
             && let Ok(server) = self.args.target.connection()
             && self.read_record(&server).await.is_ok()
             && let Some(last) = self.known.backup.clone()
@@ -273,7 +284,6 @@ impl<'a> BackupJob<'a> {
             self.report(None, BackupEvent::Verified { name, intact })
                 .await;
         }
-        chosen
     }
 
     /// Records the result, unless the destination could not be read.

@@ -4,6 +4,7 @@
 //! Always true:
 //! * a key is created only in a destination without any trace of another key or of a plain backup;
 //! * an intact copy is overwritten only by a change of the password, and never with another key;
+//! * an unreadable copy may be intact, so no backup overwrites it;
 //! * a wrong or missing password is not damage.
 //!
 //! Elsewhere: the bytes of a key file (`minikv_model::object::encryption::backup`).
@@ -14,7 +15,7 @@ use minikv_base::env::{random, task};
 use minikv_model::config::Secret;
 use minikv_model::object::encryption::backup::{BackupKey, KeyFile, KeyFileError};
 
-use super::destination::{BackupStorage, damage_failure, damaged, is_damage};
+use super::destination::{BackupStorage, absence, damage_failure, damaged, is_damage};
 use super::manifest::{DATA, FINISHED, UNFINISHED, compress, is_data};
 use super::password::{BackupPassword, FILE_VARIABLE};
 use crate::exit::{Exit, Failure};
@@ -41,7 +42,9 @@ pub struct UnlockedKey {
 struct KeyCopies {
     /// Without duplicates. There are two after an interrupted change of the password.
     intact: Vec<KeyFile>,
+    /// Missing or corrupt.
     faulty: Vec<(&'static str, Failure)>,
+    unreadable: Vec<Failure>,
 }
 
 /// The name of a stored file without the folder of encrypted files.
@@ -120,7 +123,7 @@ impl KeyCopies {
     async fn read(storage: &BackupStorage) -> Result<KeyCopies, Failure> {
         let mut copies = KeyCopies::default();
         for name in COPIES {
-            let read = storage.read(name, Some(0..MAX_KEY_FILE_BYTES)).await;
+            let read = storage.read_raw(name, Some(0..MAX_KEY_FILE_BYTES)).await;
             match read.map(|bytes| KeyFile::parse(&bytes)) {
                 Ok(Ok(file)) => copies.intact.push(file),
                 Ok(Err(why @ KeyFileError::Unsupported)) => {
@@ -128,7 +131,10 @@ impl KeyCopies {
                     return Err(Failure::new(Exit::Failure, what).fix("use a newer minikv"));
                 }
                 Ok(Err(why)) => copies.faulty.push((name, damaged(name, why))),
-                Err(failure) => copies.faulty.push((name, failure)),
+                Err(failure) => match absence(name, &failure) {
+                    Some(absent) => copies.faulty.push((name, absent)),
+                    None => copies.unreadable.push(failure),
+                },
             }
         }
         copies.intact.dedup();
@@ -142,11 +148,15 @@ impl KeyCopies {
         if !copies.intact.is_empty() {
             return Ok(copies);
         }
-        let mut failures = copies.faulty.into_iter().map(|(_, failure)| failure);
-        Err(failures.find(|one| !is_damage(one)).unwrap_or_else(|| {
-            damage_failure(format!("{storage} is encrypted, but both files in {KEYS} are missing or damaged"))
-                .fix("put back a copy of either file; otherwise these backups are lost, and new ones need a new destination")
-        }))
+        // A transient failure comes first, because that copy may be readable later.
+        Err(match copies.unreadable.into_iter().min_by_key(is_damage) {
+            Some(failure) if is_damage(&failure) => {
+                failure.fix("make that file readable, or put back a copy of it; no other copy of the key is usable")
+            }
+            Some(failure) => failure,
+            None => damage_failure(format!("{storage} is encrypted, but both files in {KEYS} are missing or damaged"))
+                .fix("put back a copy of either file; otherwise these backups are lost, and new ones need a new destination"),
+        })
     }
 }
 
@@ -186,9 +196,18 @@ impl UnlockedKey {
     }
 
     pub fn warn_about_copies(&self, output: Output) {
-        for (_, failure) in &self.copies.faulty {
+        let warn = |failure: &Failure, fix: &str| {
             let what = format!("only one copy of the key is usable: {}", failure.what);
-            output.hint(&what, "each backup rewrites a missing or damaged copy");
+            output.hint(&what, fix);
+        };
+        for (_, failure) in &self.copies.faulty {
+            warn(failure, "each backup rewrites a missing or damaged copy");
+        }
+        for failure in &self.copies.unreadable {
+            warn(
+                failure,
+                "if it stays unreadable, delete it; the next backup then rewrites it",
+            );
         }
         if self.copies.intact.len() > 1 {
             let what = "a change of the password was interrupted, so both passwords still work";
@@ -200,10 +219,8 @@ impl UnlockedKey {
     pub async fn repair(&self, storage: &BackupStorage, output: Output) -> Result<(), Failure> {
         self.warn_about_copies(output);
         storage.create().await?;
-        for (name, failure) in &self.copies.faulty {
-            if is_damage(failure) {
-                storage.write(name, self.file.encode().into()).await?;
-            }
+        for (name, _) in &self.copies.faulty {
+            storage.write(name, self.file.encode().into()).await?;
         }
         if let Some(file) = plain_manifest(storage).await? {
             let what =
@@ -256,4 +273,16 @@ async fn stop_older_versions(storage: &BackupStorage) -> Result<(), Failure> {
         storage.write(UNFINISHED, GUARD_TEXT.into()).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encrypted_pack_is_recognized_by_its_plain_name() {
+        let pack = "data/20261225T020000Z-123abcde/7.pack";
+        assert_eq!(plain_name(pack), pack);
+        assert_eq!(plain_name(&format!("{ENCRYPTED}/{pack}")), pack);
+    }
 }

@@ -138,8 +138,8 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
     let mut job = BackupJob::new(&args, &place, output);
     job.limit_bandwidth(transfer_limit(args.bandwidth, &Environment::of_process())?);
     if args.verify {
-        place.warn_about_key_copies(output).await?;
         let backup = job.backup_to_verify().await?;
+        place.warn_about_key_copies(output).await?;
         job.verify(&backup).await?;
         let (name, size) = (&backup.name, BinaryBytes(backup.bytes()));
         let text = || format!("backup {name} is intact: {size} of data were read and checked");
