@@ -90,6 +90,8 @@ fn encrypted_backups_are_private_incremental_pruned_and_restored() {
         .keys()
         .filter(|file| file.extension().unwrap() == "pack");
     assert_eq!(packs.map(|file| file.exists()).max(), Some(false));
+    store.json("export demo/private-name out --backup vault --password-file right");
+    assert!(fs::read_to_string(store.path("out/private-name")).unwrap() == SECRET.repeat(9000));
     store.json("restore vault --password-file right --data-dir copy/minikv-data");
     assert_restored(&store.path("copy"));
 }
@@ -112,6 +114,7 @@ fn wrong_or_missing_password_changes_nothing_and_is_not_damage() {
             ("backup", "--verify"),
             ("backup", "--new-password-file wrong"),
             ("restore", "--accept-loss --data-dir new"),
+            ("export demo new --backup", "--name 2"),
         ] {
             let (code, said) = store.fails(&format!("{command} {place} {flags}"));
             assert_eq!(code, exit, "{said}");

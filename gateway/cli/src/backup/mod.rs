@@ -1,7 +1,7 @@
 //! `minikv backup` and `minikv restore`.
 //!
 //! ```text
-//!   server ── source ──> take, space ──> pages and packs ──> place (a directory or a bucket) ──> restore, verify
+//!   server ── source ──> take, space ──> pages and packs ──> place (a directory or a bucket) ──> restore, verify, reader
 //!                                        manifest, last ───┘        └── prune
 //! ```
 //! Always true:
@@ -13,7 +13,7 @@
 //! directory (`minikv_node::backup`).
 
 mod bucket;
-pub(crate) mod choice;
+mod choice;
 mod destination;
 mod encryption;
 pub(crate) mod history;

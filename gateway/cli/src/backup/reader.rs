@@ -34,9 +34,10 @@ use minikv_storage::engine::{EngineError, RowIter, View};
 use super::bucket::BackupBucketArgs;
 use super::destination::{BackupDestination, damage_failure, damaged};
 use super::manifest::{Manifest, check_version};
-use super::page;
 use super::restore::keyring_of;
+use super::{choice, page};
 use crate::exit::{Exit, Failure};
+use crate::output::Output;
 
 const CACHED_PAGES: usize = 8;
 const CACHED_LAST_KEYS: usize = 4096;
@@ -89,9 +90,10 @@ impl BackupReader {
         place: &str,
         args: &BackupBucketArgs,
         name: Option<&str>,
+        output: Output,
     ) -> Result<BackupReader, Failure> {
         let place = BackupDestination::find(place, args, &Environment::of_process())?;
-        let manifest = Manifest::chosen(&place, name).await?;
+        let manifest = choice::for_restore(&place, name, false, output).await?;
         check_version(&manifest.store)?;
         let mut spaces: BTreeMap<SpaceId, Vec<usize>> = BTreeMap::new();
         for (index, page) in manifest.pages.iter().enumerate() {
@@ -430,14 +432,22 @@ impl StoredData<'_> {
             len += next.len;
         }
         let place = &self.reader.place;
-        let bytes = place
-            .read(&first.file, Some(first.offset..first.offset + len))
+        let mismatch = || {
+            damaged(
+                &place.stored_name(&first.file),
+                "does not match its checksums",
+            )
+        };
+        // An encrypted range is read with the block after it, whose damage does not matter here.
+        let read = place
+            .read_parts(&first.file, Some(first.offset..first.offset + len))
             .await?;
+        let bytes = read.part(0..len as usize).ok_or_else(mismatch)?;
         for extent in &rest[..count] {
             let start = (extent.offset - first.offset) as usize;
             let found = bytes.get(start..start + extent.len as usize);
             if found.is_none_or(|found| crc64(found) != extent.crc64) {
-                return Err(damaged(&first.file, "does not match its checksums"));
+                return Err(mismatch());
             }
         }
         let (start, end) = (

@@ -129,7 +129,8 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
     let (bucket, prefix) = from.split_once('/').unwrap_or((from, ""));
     let (done, backup) = match &args.backup {
         Some(place) => {
-            let reader = BackupReader::open(place, &args.bucket, args.name.as_deref()).await?;
+            let reader =
+                BackupReader::open(place, &args.bucket, args.name.as_deref(), output).await?;
             let export = BackupExport::new(&reader, bucket, output).await?;
             let done = into_directory(dir, export.all(prefix, dir)).await?;
             (done, Some(reader.name().to_owned()))
