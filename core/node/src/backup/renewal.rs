@@ -2,8 +2,8 @@
 //!
 //! A hold keeps its node from reclaiming space, so only a client that makes progress renews it. The
 //! copy makes progress whenever something that it waits for wakes it: bytes arrive, a disk operation
-//! ends, or a bandwidth limit lets it continue. A slow link or disk does that, and a hung disk does
-//! not.
+//! ends, an upload's stall timer finds that bytes have moved, or a bandwidth limit lets it continue.
+//! A slow link or disk does that, and a hung disk does not.
 //!
 //! The watched work must therefore not poll on a timer while it waits for a disk.
 //!

@@ -23,7 +23,7 @@ use minikv_base::ids::GroupId;
 use minikv_node::backup::{HoldRenewal, spaces_of};
 use minikv_service::tenancy::bandwidth::Bandwidth;
 
-use super::destination::{BackupDestination, Files, damaged, is_damage};
+use super::destination::{BackupDestination, BackupStorage, Files, damaged, is_damage};
 use super::manifest::{self, DATA, FINISHED, Manifest, PageFile, UNFINISHED};
 use super::resume::{self, MIN_PACK_BYTES, PACK_TIME, PackIndex, ResumeState};
 use super::source::BackupSource;
@@ -159,7 +159,14 @@ impl RunningBackup<'_> {
     async fn send_heartbeats(&self, renewal: &HoldRenewal) -> Failure {
         loop {
             clock::sleep(ALIVE_INTERVAL).await;
-            if let Err(failure) = self.note_progress().await {
+            let write = Box::pin(self.note_progress());
+            let written = match self.place.storage() {
+                // The copy may be waiting for this upload, which can outlast a hold on a slow link.
+                // Unlike a disk, a bucket cannot hang, because its requests time out.
+                BackupStorage::Bucket(_) => renewal.watch(write).await,
+                BackupStorage::Dir(_) => write.await,
+            };
+            if let Err(failure) = written {
                 return failure;
             }
             renewal.note_heartbeat();
