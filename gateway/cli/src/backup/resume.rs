@@ -190,6 +190,26 @@ mod tests {
     }
 
     #[test]
+    fn golden_unfinished_manifest_stays_readable() {
+        let golden = include_str!("golden/unfinished.json");
+        let run: Manifest = serde_json::from_str(golden).unwrap();
+        let expected: serde_json::Value = serde_json::from_str(golden).unwrap();
+        assert_eq!(
+            serde_json::to_value(&run.resume).unwrap(),
+            expected["resume"]
+        );
+        let index = &run.resume.packs[0];
+        let page = index.page().unwrap();
+        assert_eq!((&page.packs[0].file, page.packs[0].len), (&index.file, 15));
+        let item = &page.items[0];
+        assert_eq!(&item.name[..], b"frame");
+        assert_eq!(
+            (item.stamp, item.offset, item.len, item.crc64),
+            (7, 5, 10, 9)
+        );
+    }
+
+    #[test]
     fn full_backup_resumes_only_from_full_backups() {
         let (full, incremental) = (ResumeState::new(true), ResumeState::new(false));
         assert!(full.can_inherit(&run(true, &["a"])));
