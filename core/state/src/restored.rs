@@ -43,7 +43,7 @@ pub fn ancestor_row(
 
 /// The IDs of the clusters from which this one descends, through restores and promotions.
 pub fn ancestors(view: &dyn View) -> Result<Vec<Bytes>, EngineError> {
-    let rows = super::read::opaques(view, ANCESTOR_TABLE, ANCESTOR_PREFIX)?;
+    let rows = read::opaques(view, ANCESTOR_TABLE, ANCESTOR_PREFIX)?;
     Ok(rows.into_iter().map(|(id, _)| id).collect())
 }
 
