@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use process::{Server, fails, ok};
+use minikv_base::ids::{BucketId, VShard, VersionId};
+use process::{Server, fails, minikv, ok, text};
 
 use crate::backup;
 use crate::groups::{cli, rejected};
@@ -227,4 +228,108 @@ fn export_from_a_backup_needs_only_the_requested_data() {
     );
     rejected(dir, "export demo out --store-region x", "--backup");
     assert!(!dir.join("out").exists());
+}
+
+/// The page files of a shard in the only backup of a destination, in the order of their rows.
+fn pages_of(vault: &Path, shard: VShard) -> Vec<PathBuf> {
+    let packed = std::fs::read(&backup::files(&vault.join("backups"))[0]).unwrap();
+    let manifest: serde_json::Value =
+        serde_json::from_slice(&zstd::decode_all(&packed[..]).unwrap()).unwrap();
+    let pages = manifest["pages"].as_array().unwrap().iter();
+    pages
+        .filter(|page| page["space"] == shard.0)
+        .map(|page| vault.join(page["file"].as_str().unwrap()))
+        .collect()
+}
+
+#[test]
+fn export_from_a_backup_searches_all_pages_of_a_shard() {
+    let side = Side::start_with(&[("MINIKV_FSYNC", "never")]);
+    let dir = side.home.path();
+    // A version ID is valid only in its key's shard, which depends on the bucket's ID.
+    side.put("/photos/other", "other");
+    let version = VersionId::parse(&side.ids("other")[0]).unwrap();
+    let bucket = (1..100)
+        .map(BucketId)
+        .find(|bucket| version.open(VShard::of(*bucket, b"other")).is_some())
+        .unwrap();
+    let shard = VShard(VShard::of(bucket, b"other").0 ^ 1);
+    let keys: Vec<String> = (0..10_000_000)
+        .map(|number| format!("{number:07}"))
+        .filter(|key| VShard::of(bucket, key.as_bytes()) == shard)
+        .take(1_200)
+        .collect();
+    // The rows of parts follow those of all keys, so this object is in the first and the last page.
+    side.upload(&format!("/photos/{}", keys[0]), &[keys[0].as_bytes()]);
+    // A page holds 1 MiB of rows.
+    let padding = "x".repeat(2_000);
+    let metadata = [("x-amz-meta-padding", padding.as_str())];
+    for key in &keys[1..] {
+        let (status, said) = side.send("PUT", &format!("/photos/{key}"), &metadata, key.as_bytes());
+        assert_eq!(status, 200, "{said}");
+    }
+    cli(dir, "backup vault");
+    let pages = pages_of(&dir.join("vault"), shard);
+    assert!(pages.len() >= 3, "{pages:?}");
+
+    let read = |out: &str, key: &str| std::fs::read_to_string(dir.join(out).join(key)).unwrap();
+    let said = cli(dir, "export photos all --backup vault");
+    assert!(said.contains(": 1201 written"), "{said}");
+    for key in &keys {
+        assert_eq!(read("all", key), *key);
+    }
+    for key in [&keys[0], &keys[600], &keys[1_199]] {
+        let said = cli(dir, &format!("export photos/{key} single --backup vault"));
+        assert!(said.contains(": 1 written"), "{said}");
+        assert_eq!(read("single", key), *key);
+    }
+
+    std::fs::write(&pages[1], "rotten").unwrap();
+    rejected(
+        dir,
+        "export photos rest --backup vault",
+        "metadata cannot be read",
+    );
+    assert_eq!(read("rest", "other"), "other");
+}
+
+#[test]
+fn export_reads_plain_and_encrypted_backups_in_a_bucket() {
+    let (home, vault) = (tempfile::tempdir().unwrap(), Side::start());
+    let dir = home.path();
+    let with_vault = |line: String| {
+        let done = minikv(dir, &line.split(' ').collect::<Vec<_>>())
+            .env(
+                "MINIKV_BACKUP_ENDPOINT",
+                format!("http://{}", vault.address),
+            )
+            .env("MINIKV_BACKUP_ACCESS_KEY", &vault.root.access_key)
+            .env("MINIKV_BACKUP_SECRET_KEY", &vault.root.secret_key)
+            .output()
+            .unwrap();
+        assert!(done.status.success(), "{line}: {}", text(&done.stderr));
+    };
+    let server = Server::start(dir, &[]);
+    // The large object needs several ranged reads of its pack.
+    let large: String = (0..500_000).map(|n| format!("{n:6}")).collect();
+    for (key, value) in [("small", "a few bytes"), ("large", large.as_str())] {
+        std::fs::write(dir.join("file"), value).unwrap();
+        cli(dir, &format!("put demo/{key} file"));
+    }
+    cli(dir, "export demo server");
+    std::fs::write(dir.join("password"), "correct horse\n").unwrap();
+    let destinations = [("plain", ""), ("encrypted", " --password-file password")];
+    for (name, flags) in destinations {
+        with_vault(format!("backup s3://photos/{name}{flags}"));
+    }
+    drop(server);
+
+    let expected = contents(&dir.join("server"));
+    assert_eq!(expected.len(), 2);
+    for (name, flags) in destinations {
+        with_vault(format!(
+            "export demo {name} --backup s3://photos/{name}{flags}"
+        ));
+        assert!(contents(&dir.join(name)) == expected, "{name}");
+    }
 }
