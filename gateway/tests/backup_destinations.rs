@@ -378,6 +378,44 @@ fn pruning_deletes_its_own_versions_or_warns() {
 }
 
 #[test]
+fn pruning_frees_expired_files_under_delete_markers_but_not_those_of_another_store() {
+    let (store, other, vault) = (Store::start(), Store::start(), Store::start());
+    vault.set_versioning("Enabled");
+    // Without version IDs in the responses, pruning only adds delete markers, as 0.5 does.
+    let relay = Relay::start(&vault.server.s3, |head| {
+        Action::Hide(if head.starts_with("DELETE ") {
+            "x-amz-delete-marker"
+        } else {
+            "x-amz-version-id"
+        })
+    });
+    let back_up = |store: &Store, url: &str, fill: u8| {
+        store.put("demo/a", &value(fill, 1 << 20));
+        succeeds(vault.as_vault(url, store.dir(), BACKUP))
+    };
+    let versions = || vault.s3("GET", "/demo?versions", "");
+    for fill in 1..=2 {
+        back_up(&store, &relay.url(), fill);
+    }
+    assert!(versions().contains("<DeleteMarker>"));
+    assert_eq!(back_up(&store, &vault.url(), 3), "");
+    let left = versions();
+    assert!(!left.contains("<DeleteMarker>"), "{left}");
+    assert!(!left.contains("<IsLatest>false"), "{left}");
+    assert!(vault.restored_through(&vault.url()).get("demo/a") == value(3, 1 << 20));
+
+    // The bucket is emptied by accident, and a new store backs up to it.
+    let keys = left.split("<Key>").skip(1);
+    let keys: Vec<&str> = keys.map(|rest| rest.split('<').next().unwrap()).collect();
+    for key in &keys {
+        vault.s3("DELETE", &format!("/demo/{key}"), "");
+    }
+    back_up(&other, &vault.url(), 4);
+    assert!(back_up(&other, &vault.url(), 5).contains("another store"));
+    assert_eq!(versions().matches("<IsLatest>false").count(), keys.len());
+}
+
+#[test]
 fn schedule_rereads_its_secret_file() {
     let (store, vault) = (Store::start(), Store::start());
     let secret = store.dir().join("secret");

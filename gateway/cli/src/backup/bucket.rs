@@ -19,7 +19,7 @@ use minikv_model::config::Secret;
 use super::destination::{Files, as_damage};
 use super::transfer::BucketConnection;
 use super::unreadable::is_refusal;
-use super::versions::FileVersions;
+use super::versions::{FileVersions, HiddenFiles};
 use crate::client::ClientCall;
 use crate::client::endpoint::Endpoint;
 use crate::connection::{ClientCredentials, ServerConnection};
@@ -164,6 +164,21 @@ impl BackupBucket {
             }
             read => read,
         }
+    }
+
+    pub async fn read_version(&self, file: &str, id: &str) -> Result<Bytes, Failure> {
+        let call = self.call(Method::GET, file).query("versionId", id);
+        self.connection.download(call, None).await
+    }
+
+    pub async fn list_hidden(&self, folder: &str) -> Result<HiddenFiles, Failure> {
+        let prefix = format!("{}{folder}/", self.prefix);
+        let keys = self.versions.hidden(&self.connection, &self.name, &prefix);
+        let files = keys
+            .await?
+            .into_iter()
+            .filter_map(|(key, id)| Some((key.strip_prefix(&self.prefix)?.to_owned(), id)));
+        Ok(files.collect())
     }
 
     pub async fn delete(&self, file: &str) -> Result<(), Failure> {

@@ -19,7 +19,7 @@ use minikv_model::object::encryption::backup::{
 };
 use tokio::sync::Mutex;
 
-use super::bucket::BackupBucketArgs;
+use super::bucket::{BackupBucket, BackupBucketArgs};
 use super::destination::{BackupStorage, Files, damaged};
 use super::key_files::{self, ENCRYPTED, UnlockedKey};
 use super::manifest::FINISHED;
@@ -76,6 +76,14 @@ impl BackupDestination {
     /// For examining the directory or bucket. Files of backups must not be accessed through it.
     pub fn storage(&self) -> &BackupStorage {
         &self.storage
+    }
+
+    /// The bucket, unless its files are encrypted.
+    pub fn plain_bucket(&self) -> Option<&BackupBucket> {
+        match &self.storage {
+            BackupStorage::Bucket(bucket) if self.password.is_none() => Some(bucket.as_ref()),
+            _ => None,
+        }
     }
 
     pub fn is_in(&self, server: &ServerConnection) -> bool {

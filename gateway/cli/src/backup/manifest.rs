@@ -129,14 +129,18 @@ impl Manifest {
         folder: &str,
         name: &str,
     ) -> Result<Manifest, Failure> {
+        let file = file(folder, name);
+        Manifest::parse(&file, &place.read(&file, None).await?)
+    }
+
+    pub fn parse(file: &str, bytes: &[u8]) -> Result<Manifest, Failure> {
         #[derive(Deserialize)]
         struct Head {
             format: u32,
         }
-        let file = file(folder, name);
-        let json = decompress(&file, &place.read(&file, None).await?)?;
+        let json = decompress(file, bytes)?;
         // The cause is omitted because it may quote a key.
-        let unreadable = |_| damaged(&file, "is not a valid manifest");
+        let unreadable = |_| damaged(file, "is not a valid manifest");
         let Head { format } = serde_json::from_slice(&json).map_err(unreadable)?;
         if format > FORMAT {
             let what = format!(
@@ -146,7 +150,7 @@ impl Manifest {
         }
         let manifest: Manifest = serde_json::from_slice(&json).map_err(unreadable)?;
         if !manifest.files().all(|(file, _)| is_data(file)) {
-            return Err(damaged(&file, "references files outside the backup"));
+            return Err(damaged(file, "references files outside the backup"));
         }
         Ok(manifest)
     }
@@ -182,13 +186,18 @@ pub fn file(folder: &str, name: &str) -> String {
     format!("{folder}/{name}{ENDING}")
 }
 
+/// The inverse of `file`.
+pub fn name_of(file: &str) -> Option<&str> {
+    file.split_once('/')?.1.strip_suffix(ENDING)
+}
+
 /// The names of the backups in `folder`, oldest first.
 pub async fn names(
     place: &BackupDestination,
     folder: &'static str,
 ) -> Result<Vec<String>, Failure> {
     let files = place.list(folder).await?.into_keys();
-    let name = |file: String| Some(file.split_once('/')?.1.strip_suffix(ENDING)?.to_owned());
+    let name = |file: String| name_of(&file).map(str::to_owned);
     Ok(files.filter_map(name).collect())
 }
 

@@ -11,7 +11,9 @@
 //! * no file is deleted while any manifest is unreadable;
 //! * nothing is deleted unless all files of the newest backup exist;
 //! * a backup is deleted only if neither the next nor the newest one is behind it, and a remaining
-//!   backup has all its keys.
+//!   backup has all its keys;
+//! * files under delete markers are freed only if all backups among them have expired by these rules.
+//!   Otherwise they may have been deleted by accident, and the versions are the only copy.
 
 use std::num::NonZeroUsize;
 
@@ -21,9 +23,10 @@ use minikv_base::env::clock;
 use minikv_model::object::dates;
 use minikv_model::object::encryption::stored_ring::StoredRing;
 
+use super::bucket::BackupBucket;
 use super::destination::{BackupDestination, damaged, is_damage};
 use super::manifest::{self, DATA, FINISHED, Manifest, UNFINISHED, is_data};
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::output::Output;
 
 /// A backup without a heartbeat for this long is assumed to have been killed.
@@ -101,6 +104,17 @@ pub async fn run(
         output.hint(&what, "a later backup with --keep will free it");
         return Ok(pruned);
     }
+    let mut hidden = Vec::new();
+    if let Some((bucket, last)) = place.plain_bucket().zip(pruned.last()) {
+        match Box::pin(expired_hidden_files(bucket, newest, last)).await {
+            Ok(files) => hidden = files,
+            Err(failure) => output.hint(
+                &format!("the files under delete markers were kept: {}", failure.what),
+                "if you no longer need them, add a lifecycle rule that expires only noncurrent versions",
+            ),
+        }
+    }
+    unused.extend(hidden.iter().map(|file| (file.clone(), 0)));
     for name in manifest::names(place, FINISHED).await? {
         for (file, _) in read(place, &name).await?.files() {
             unused.remove(file);
@@ -113,7 +127,7 @@ pub async fn run(
     let unused = stream::iter(unused.keys().filter(|file| is_data(file)));
     let deletions = unused.map(|file| place.delete(file));
     let mut deletions = deletions.buffer_unordered(PARALLEL);
-    let mut result = Ok(pruned);
+    let mut result = Ok(());
     while let Some(deleted) = deletions.next().await {
         match deleted {
             Ok(()) => {}
@@ -122,7 +136,46 @@ pub async fn run(
             Err(failure) => result = Err(failure),
         }
     }
-    result
+    result?;
+    // These go last, because they make the next run look for the remaining files.
+    for file in hidden.iter().filter(|file| !is_data(file)) {
+        place.delete(file).await?;
+    }
+    Ok(pruned)
+}
+
+/// The files that earlier pruning left under delete markers, with the finished manifests last.
+async fn expired_hidden_files(
+    bucket: &BackupBucket,
+    newest: &Manifest,
+    last_pruned: &str,
+) -> Result<Vec<String>, Failure> {
+    let mut backups = bucket.list_hidden(FINISHED).await?;
+    backups.retain(|file, _| manifest::name_of(file).is_some());
+    let is_recent = |file: &String| manifest::name_of(file) > Some(last_pruned);
+    if backups.is_empty() || backups.keys().any(is_recent) {
+        return Ok(Vec::new());
+    }
+    for (file, version) in &backups {
+        let Some(id) = version else { continue };
+        let old = Manifest::parse(file, &bucket.read_version(file, id).await?)?.store;
+        let reason = if old.cluster == newest.store.cluster {
+            reason_to_keep(&[old, newest.store.clone()], 0)
+        } else {
+            Some("it belongs to another store")
+        };
+        if let Some(reason) = reason {
+            let what = format!("{file} may have been deleted by accident, and {reason}");
+            return Err(Failure::new(Exit::Precondition, what));
+        }
+    }
+    let data = bucket.list_hidden(DATA).await?.into_keys();
+    let unfinished = bucket.list_hidden(UNFINISHED).await?.into_keys();
+    let files = data
+        .filter(|file| is_data(file))
+        .chain(unfinished.filter(|file| manifest::name_of(file).is_some()))
+        .chain(backups.into_keys());
+    Ok(files.collect())
 }
 
 /// Whether `new` cannot follow `old` in one log. A higher term with a higher index proves nothing,

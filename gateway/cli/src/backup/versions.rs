@@ -5,15 +5,20 @@
 //! * the current version goes last, so an interruption leaves a file that pruning finds again;
 //! * if versions are locked or access to them is denied, a delete marker still hides the file.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{HeaderMap, Method};
+use minikv_service::outbound::xml::Element;
 use parking_lot::Mutex;
 
 use super::transfer::BucketConnection;
 use crate::client::ClientCall;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
+
+/// Files whose current version is a delete marker, each with the ID of the newest version below it.
+pub type HiddenFiles = BTreeMap<String, Option<String>>;
 
 #[derive(Default)]
 pub struct FileVersions {
@@ -52,13 +57,44 @@ impl FileVersions {
         Ok(())
     }
 
+    /// The hidden keys with this prefix. Empty unless deleting them could free space.
+    pub async fn hidden(
+        &self,
+        connection: &BucketConnection,
+        bucket: &str,
+        prefix: &str,
+    ) -> Result<HiddenFiles, Failure> {
+        let mut hidden = HiddenFiles::new();
+        let can_delete = self.is_versioned.load(Ordering::Relaxed) && self.refusal.lock().is_none();
+        let mut next = can_delete.then(|| first_page(bucket, prefix));
+        while let Some(call) = next {
+            let page = match connection.send_xml(call).await {
+                Err(failure) if is_unsupported(&failure) => break,
+                page => page?,
+            };
+            // The versions of a key are listed newest first.
+            for marker in page.all("DeleteMarker") {
+                if marker.text_of("IsLatest") == "true" {
+                    hidden.insert(marker.text_of("Key").to_owned(), None);
+                }
+            }
+            for version in page.all("Version") {
+                if let Some(id) = hidden.get_mut(version.text_of("Key")) {
+                    id.get_or_insert_with(|| version.text_of("VersionId").to_owned());
+                }
+            }
+            next = next_page(bucket, prefix, &page);
+        }
+        Ok(hidden)
+    }
+
     /// Warns if versions were left behind since the last call.
     pub fn warn_if_kept(&self, output: Output) {
         let refusal = self.refusal.lock().take();
         if let Some(why) = refusal {
             output.hint(
                 &format!("the bucket keeps old versions of deleted files, so their space was not freed: {why}"),
-                "allow s3:ListBucketVersions and s3:DeleteObjectVersion; for locked versions and those already left, add a lifecycle rule that expires only noncurrent versions",
+                "allow s3:ListBucketVersions and s3:DeleteObjectVersion; for locked versions, add a lifecycle rule that expires only noncurrent versions",
             );
         }
     }
@@ -71,8 +107,7 @@ impl FileVersions {
         key: &str,
     ) -> Result<bool, Failure> {
         match delete_all(connection, bucket, key).await {
-            // Some stores return version IDs although they keep no versions.
-            Err(failure) if failure.code.as_deref() == Some("NotImplemented") => Ok(false),
+            Err(failure) if is_unsupported(&failure) => Ok(false),
             Err(failure) if failure.retry.is_none() => {
                 *self.refusal.lock() = Some(failure.what);
                 Ok(false)
@@ -80,6 +115,27 @@ impl FileVersions {
             result => result,
         }
     }
+}
+
+/// Some stores return version IDs although they keep no versions.
+fn is_unsupported(failure: &Failure) -> bool {
+    failure.code.as_deref() == Some("NotImplemented")
+}
+
+fn first_page(bucket: &str, prefix: &str) -> ClientCall {
+    ClientCall::new(Method::GET)
+        .bucket(bucket)
+        .query("versions", "")
+        .query("prefix", prefix)
+}
+
+fn next_page(bucket: &str, prefix: &str, page: &Element) -> Option<ClientCall> {
+    let key = page.text_of("NextKeyMarker");
+    (page.text_of("IsTruncated") == "true" && !key.is_empty()).then(|| {
+        first_page(bucket, prefix)
+            .query("key-marker", key)
+            .query("version-id-marker", page.text_of("NextVersionIdMarker"))
+    })
 }
 
 /// Returns whether the key had any versions.
@@ -107,12 +163,8 @@ async fn version_ids(
     bucket: &str,
     key: &str,
 ) -> Result<Vec<String>, Failure> {
-    let first = ClientCall::new(Method::GET)
-        .bucket(bucket)
-        .query("versions", "")
-        .query("prefix", key);
-    let (mut found, mut call) = (Vec::new(), first.clone());
-    loop {
+    let (mut found, mut next) = (Vec::new(), Some(first_page(bucket, key)));
+    while let Some(call) = next {
         let page = connection.send_xml(call).await?;
         for entry in page.all("Version").chain(page.all("DeleteMarker")) {
             let id = entry.text_of("VersionId");
@@ -121,13 +173,8 @@ async fn version_ids(
             }
         }
         // The key sorts before all others that it is a prefix of.
-        if page.text_of("IsTruncated") != "true" || page.text_of("NextKeyMarker") != key {
-            found.sort();
-            return Ok(found.into_iter().map(|(_, id)| id).collect());
-        }
-        call = first
-            .clone()
-            .query("key-marker", key)
-            .query("version-id-marker", page.text_of("NextVersionIdMarker"));
+        next = next_page(bucket, key, &page).filter(|_| page.text_of("NextKeyMarker") == key);
     }
+    found.sort();
+    Ok(found.into_iter().map(|(_, id)| id).collect())
 }
