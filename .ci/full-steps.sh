@@ -65,6 +65,9 @@ step_transaction_model() { MINIKV_MODEL_THOROUGH=1 cargo test --workspace --lock
 step hundred-nodes full 30 simulator
 step_hundred_nodes() { MINIKV_SCALE_NODES=100 simulation_tests --include-ignored members::scale; }
 
+step backup-faults full 30 release
+step_backup_faults() { MINIKV_BACKUP_FAULTS=all process_tests --ignored --test-threads 2 backup_destinations::after_any_fault; }
+
 step kills full 30 release
 step_kills() {
   MINIKV_KILL_ROUNDS=100 MINIKV_KILL_POINTS=20 MINIKV_COMPACTION=full process_tests --include-ignored --test-threads 2 kill:: compaction::

@@ -1,4 +1,6 @@
 //! Backups to destinations that fail, keep versions, renew their keys, or hold several stores.
+//!
+//! `MINIKV_BACKUP_FAULTS=all` injects every fault at every request.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,6 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use minikv_core::skipped;
 use minikv_tests::Poller;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -27,6 +30,8 @@ struct Store {
     server: Server,
     key: Key,
     home: TempDir,
+    /// Of the backups that this store holds.
+    password: Option<&'static str>,
 }
 
 fn value(fill: u8, len: usize) -> Vec<u8> {
@@ -54,7 +59,12 @@ impl Store {
     fn start_in(home: TempDir) -> Store {
         let server = Server::start(home.path(), &[]);
         let key = Key::of_root(home.path());
-        Store { server, key, home }
+        Store {
+            server,
+            key,
+            home,
+            password: None,
+        }
     }
 
     fn start() -> Store {
@@ -107,6 +117,7 @@ impl Store {
         command.env("MINIKV_BACKUP_ENDPOINT", url);
         command.env("MINIKV_BACKUP_ACCESS_KEY", &self.key.access_key);
         command.env("MINIKV_BACKUP_SECRET_KEY", &self.key.secret_key);
+        command.envs(self.password.map(|text| ("MINIKV_BACKUP_PASSWORD", text)));
         command
     }
 
@@ -189,82 +200,172 @@ impl FaultPlan {
     }
 }
 
-/// Each round changes an object, and injects one fault into a backup or its verification.
-fn check_faults(seed: u64, rounds: u8) {
-    let (store, vault) = (Store::start(), Store::start());
-    vault.set_versioning("Enabled");
-    let plan = Arc::new(Mutex::new(FaultPlan::default()));
-    let shared = plan.clone();
-    let relay = Relay::start(&vault.server.s3, move |head| shared.lock().decide(head));
-    let attempt = |line: &str| {
-        let mut command = vault.as_vault(&relay.url(), store.dir(), line);
-        let mut running = Running(
-            command
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .unwrap(),
-        );
+/// A store whose backups go to a versioned bucket, through a relay that injects faults.
+struct FaultyBackups {
+    store: Store,
+    vault: Store,
+    relay: Relay,
+    plan: Arc<Mutex<FaultPlan>>,
+    rounds: u32,
+}
+
+impl FaultyBackups {
+    fn start(password: Option<&'static str>) -> FaultyBackups {
+        let (store, mut vault) = (Store::start(), Store::start());
+        vault.password = password;
+        vault.set_versioning("Enabled");
+        store.put("demo/stays", &value(0, 1 << 20));
+        let plan = Arc::new(Mutex::new(FaultPlan::default()));
+        let shared = plan.clone();
+        let relay = Relay::start(&vault.server.s3, move |head| shared.lock().decide(head));
+        FaultyBackups {
+            store,
+            vault,
+            relay,
+            plan,
+            rounds: 0,
+        }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        self.vault
+            .as_vault(&self.relay.url(), self.store.dir(), line)
+    }
+
+    /// Runs a command until it ends, or the plan kills it.
+    fn attempt(&self, line: &str) {
+        let mut command = self.command(line);
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        let mut running = Running(command.spawn().unwrap());
         Poller::within_secs(120)
             .every_ms(10)
             .until_blocking("the command ends", || {
                 running.0.try_wait().unwrap().is_some()
-                    || std::mem::take(&mut plan.lock().is_kill_due)
+                    || std::mem::take(&mut self.plan.lock().is_kill_due)
             });
-    };
-    let healthy_run = |line: &str| outcome(vault.as_vault(&relay.url(), store.dir(), line));
-    let is_verified = || store.history()["last_verification"]["intact"] == true;
-    store.put("demo/stays", &value(0, 1 << 20));
-    let mut random = seed;
-    let mut requests_per_round: u64 = 1;
-    for round in 0..=rounds {
-        store.put("demo/changes", &[round]);
-        random = random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        let fault = FAULTS[usize::from(round) % FAULTS.len()];
-        let (before, offset) = (plan.lock().requests, (random >> 33) % requests_per_round);
-        println!("seed {seed}, round {round}: {fault:?} at request {offset}");
-        // The first round only counts the requests.
-        plan.lock().next = (round > 0).then_some((fault, before + 1 + offset));
-        attempt(BACKUP);
-        attempt(VERIFY);
-        requests_per_round = requests_per_round.max(plan.lock().requests - before);
-        plan.lock().next = None;
-        if is_verified() {
-            assert!(vault.restored_through(&relay.url()).get("demo/stays") == value(0, 1 << 20));
-        } else {
-            assert!(!plan.lock().unreadable.is_empty(), "no file is damaged");
-        }
+    }
 
-        let (is_ok, errors) = healthy_run(BACKUP);
-        assert!(is_verified(), "{errors}");
+    fn is_verified(&self) -> bool {
+        self.store.history()["last_verification"]["intact"] == true
+    }
+
+    /// Changes an object, and injects a fault into a backup or its verification, after `offset`
+    /// requests. Returns the number of their requests, and whether the fault was reached.
+    fn round(&mut self, fault: Fault, offset: u64) -> (u64, bool) {
+        self.rounds += 1;
+        println!("round {}: {fault:?} at request {offset}", self.rounds);
+        self.store.put("demo/changes", &self.rounds.to_be_bytes());
+        let (before, was_unreadable) = {
+            let mut plan = self.plan.lock();
+            plan.next = Some((fault, (plan.requests + 1).saturating_add(offset)));
+            (plan.requests, plan.unreadable.len())
+        };
+        self.attempt(BACKUP);
+        self.attempt(VERIFY);
+        let requests = self.plan.lock().requests - before;
+        let was_reached = self.plan.lock().next.take().is_none();
+        if self.is_verified() {
+            let copy = self.vault.restored_through(&self.relay.url());
+            assert!(copy.get("demo/stays") == value(0, 1 << 20));
+        } else if self.rounds > 1 {
+            let is_damaged = self.plan.lock().unreadable.len() > was_unreadable;
+            assert!(is_damaged, "no file is damaged");
+        }
+        self.recover();
+        (requests, was_reached)
+    }
+
+    fn recover(&self) {
+        let (is_ok, errors) = outcome(self.command(BACKUP));
+        if self.rounds == 1 {
+            // The fault may have prevented the first verification.
+            succeeds(self.command(VERIFY));
+        }
+        assert!(self.is_verified(), "{errors}");
         if !is_ok {
             // Only the operator can tell that an unreadable manifest is not that of another store.
             assert!(errors.contains("delete that file"), "{errors}");
-            let unreadable = plan.lock().unreadable.clone();
+            let unreadable = self.plan.lock().unreadable.clone();
             for path in unreadable.iter().filter(|path| path.contains("/backups/")) {
-                vault.s3("DELETE", path, "");
+                self.vault.s3("DELETE", path, "");
             }
-            let (is_ok, errors) = healthy_run(BACKUP);
-            assert!(is_ok, "{errors}");
+            succeeds(self.command(BACKUP));
         }
+        // The operator also fixes a copy of the key, before a later round takes the other one.
+        self.plan
+            .lock()
+            .unreadable
+            .retain(|path| !path.ends_with(".key"));
     }
-    assert_eq!(
-        vault.restored_through(&relay.url()).get("demo/changes"),
-        [rounds]
-    );
+
+    fn assert_last_change_restores(&self) {
+        let copy = self.vault.restored_through(&self.relay.url());
+        assert_eq!(copy.get("demo/changes"), self.rounds.to_be_bytes());
+    }
+}
+
+/// An offset that no round reaches.
+const NEVER: u64 = u64::MAX;
+const PASSWORD: Option<&str> = Some("correct horse");
+
+fn check_sampled_faults(seed: u64, rounds: usize, password: Option<&'static str>) {
+    let mut backups = FaultyBackups::start(password);
+    let (mut requests, _) = backups.round(Fault::Reset, NEVER);
+    let mut random = seed;
+    for fault in FAULTS.into_iter().cycle().take(rounds) {
+        random = random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        requests = requests.max(backups.round(fault, (random >> 33) % requests).0);
+    }
+    backups.assert_last_change_restores();
+}
+
+fn check_all_faults(password: Option<&'static str>) {
+    if !std::env::var("MINIKV_BACKUP_FAULTS").is_ok_and(|faults| faults == "all") {
+        return skipped::report("takes hundreds of backups; set MINIKV_BACKUP_FAULTS=all");
+    }
+    for fault in FAULTS {
+        let mut backups = FaultyBackups::start(password);
+        backups.round(fault, NEVER);
+        let mut offset = 0;
+        while backups.round(fault, offset).1 {
+            offset += 1;
+        }
+        assert!(offset > 0, "{fault:?} was never injected");
+        backups.assert_last_change_restores();
+    }
+    // The first backup also creates the destination and its key.
+    for offset in 0..NEVER {
+        let mut backups = FaultyBackups::start(password);
+        if !backups.round(Fault::Killed, offset).1 {
+            break;
+        }
+        backups.assert_last_change_restores();
+    }
 }
 
 #[test]
-fn after_any_fault_backups_finish_and_a_verified_one_restores() {
-    check_faults(1, 6);
+fn after_sampled_faults_backups_finish_and_a_verified_one_restores() {
+    check_sampled_faults(1, 6, None);
 }
 
 #[test]
 #[ignore = "slow"]
-fn after_many_faults_backups_finish_and_a_verified_one_restores() {
-    check_faults(2, 36);
+fn after_sampled_faults_encrypted_backups_finish_and_a_verified_one_restores() {
+    check_sampled_faults(2, 24, PASSWORD);
+}
+
+#[test]
+#[ignore = "slow"]
+fn after_any_fault_backups_finish_and_a_verified_one_restores() {
+    check_all_faults(None);
+}
+
+#[test]
+#[ignore = "slow"]
+fn after_any_fault_encrypted_backups_finish_and_a_verified_one_restores() {
+    check_all_faults(PASSWORD);
 }
 
 #[test]
