@@ -39,7 +39,7 @@ use crate::store::LocalStore;
 /// its last checkpoint. Otherwise its few entries would pin old segments.
 const MAX_PINNED_FACTOR: u64 = 4;
 /// The location index is checkpointed when this many times `log_bytes` has been written to the blob
-/// stream since its last checkpoint. Each costs nine fsyncs, and a start after a crash reads those bytes.
+/// stream since its last checkpoint. Each costs nine fsyncs, and startup reads the later records.
 const BLOB_BYTES_FACTOR: u64 = 8;
 /// Delay after a failed checkpoint of the location index.
 const RETRY_DELAY: Duration = Duration::from_secs(5);

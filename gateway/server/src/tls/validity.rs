@@ -12,7 +12,7 @@ pub fn from_chain(chain: &[CertificateDer<'_>]) -> Vec<Validity> {
     chain.iter().filter_map(|cert| from_der(cert)).collect()
 }
 
-/// That of the first certificate. `None` if there is none.
+/// The validity period of the first certificate in a PEM file. `None` if it has none.
 pub(crate) fn from_pem(pem: &[u8]) -> Option<Validity> {
     from_der(&CertificateDer::from_pem_slice(pem).ok()?)
 }
