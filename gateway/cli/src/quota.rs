@@ -6,6 +6,8 @@ use minikv_admin::http::quotas::Quota;
 use minikv_admin::http::rate_limits::TenantRateLimits;
 use minikv_model::auth::canonical::encode;
 use minikv_model::config::size::parse_size;
+use minikv_service::ops::LimitChange;
+use minikv_service::store::Limit;
 use serde_json::json;
 
 use super::client::ClientCall;
@@ -14,7 +16,7 @@ use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::output::Output;
 use super::rate_limits::{self, RateArgs};
-use super::usage::{all, limit, line, used};
+use super::usage::{all, amounts, limit_of, line};
 
 #[derive(Args, Debug)]
 pub struct QuotaArgs {
@@ -24,7 +26,7 @@ pub struct QuotaArgs {
 
 #[derive(Debug, Subcommand)]
 enum QuotaCommand {
-    /// Set the quota of a tenant or a bucket
+    /// Set limits of a tenant or a bucket, and keep its other limits
     #[command(after_help = "\
 Examples:
   minikv quota set acme --bytes 10TiB --objects 1000000
@@ -33,10 +35,9 @@ Examples:
 
 The quota is a hard limit and applies once the command returns: writes that would exceed it fail with QuotaExceeded (403). Existing data \
 is kept even if it is over the quota. A bucket's usage also counts toward its tenant, so a write must fit both quotas. All versions and \
-uploads in progress count, and delete markers count as objects. Without --objects, the limit is one object per KiB, and at least 1000.
+uploads in progress count, and delete markers count as objects. Until you set --objects, the limit is one object per KiB of --bytes, and at least 1000.
 
-Requests beyond a rate limit receive SlowDown, and transfers are slowed to the bandwidth, or rejected if too many wait for it. Setting one of the two keeps the other, and the \
-storage quota.")]
+Requests beyond a rate limit receive SlowDown, and transfers are slowed to the bandwidth, or rejected if too many wait for it.")]
     Set {
         #[command(flatten)]
         whose: QuotaOwnerArgs,
@@ -67,13 +68,15 @@ storage quota.")]
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
-    /// Remove the quota of a tenant or a bucket, including its rate limits
+    /// Remove some limits of a tenant or a bucket, or all of them
     #[command(
-        after_help = "Examples:\n  minikv quota unset acme\n  minikv quota unset --bucket photos"
+        after_help = "Examples:\n  minikv quota unset acme\n  minikv quota unset acme --bytes\n  minikv quota unset --bucket photos"
     )]
     Unset {
         #[command(flatten)]
         whose: QuotaOwnerArgs,
+        #[command(flatten)]
+        only: SelectedLimits,
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
@@ -89,6 +92,23 @@ struct QuotaOwnerArgs {
     bucket: Option<String>,
 }
 
+/// If none is selected, all are.
+#[derive(Args, PartialEq, Debug, Default)]
+struct SelectedLimits {
+    /// Remove only the limit on the total size
+    #[arg(long)]
+    bytes: bool,
+    /// Remove only the limit on objects. A size limit still allows only one object per KiB
+    #[arg(long)]
+    objects: bool,
+    /// Remove only the limit on requests
+    #[arg(long, conflicts_with = "bucket")]
+    requests_per_second: bool,
+    /// Remove only the limit on the upload and download rate
+    #[arg(long, conflicts_with = "bucket")]
+    bandwidth: bool,
+}
+
 impl QuotaOwnerArgs {
     fn call(&self, method: Method) -> ClientCall {
         let (kind, name) = match (&self.tenant, &self.bucket) {
@@ -97,6 +117,42 @@ impl QuotaOwnerArgs {
         };
         let path = format!("/admin/v1/quotas/{kind}/{}", encode(name, false));
         ClientCall::new(method).path(&path)
+    }
+
+    fn call_with(&self, method: Method, limit: Limit) -> ClientCall {
+        let mut call = self.call(method);
+        for (name, value) in [("bytes", limit.bytes), ("objects", limit.objects)] {
+            if let Some(value) = value {
+                call = call.query(name, &value.to_string());
+            }
+        }
+        call
+    }
+
+    async fn change(&self, target: &ConnectionArgs, change: LimitChange) -> Result<Quota, Failure> {
+        if change == LimitChange::default() {
+            return ask(target, self.call(Method::GET)).await;
+        }
+        let LimitChange { bytes, objects, .. } = change;
+        let patch = self
+            .call_with(Method::PATCH, Limit { bytes, objects })
+            .query("remove_bytes", &change.remove_bytes.to_string())
+            .query("remove_objects", &change.remove_objects.to_string());
+        match ask(target, patch).await {
+            // An older server can only replace all limits. Its response depends on the caller.
+            Err(failure)
+                if failure.code.as_deref() == Some("MethodNotAllowed")
+                    || failure.what.contains("only the root key may do this") => {}
+            changed => return changed,
+        }
+        let old: Quota = ask(target, self.call(Method::GET)).await?;
+        let new = change.apply(limit_of(&old));
+        let method = if new == Limit::NONE {
+            Method::DELETE
+        } else {
+            Method::PUT
+        };
+        ask(target, self.call_with(method, new)).await
     }
 
     async fn rate_limits(
@@ -130,12 +186,28 @@ pub async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> {
             }
             print(&whose, &quota, limits, output)
         }
-        QuotaCommand::Unset { whose, target } => {
+        QuotaCommand::Unset {
+            whose,
+            only,
+            target,
+        } => {
+            let is_all = only == SelectedLimits::default();
+            let rates =
+                RateArgs::removing(is_all || only.requests_per_second, is_all || only.bandwidth);
             let mut limits = whose.rate_limits(&target).await?;
-            if let Some(limits) = &mut limits {
-                *limits = RateArgs::UNLIMITED.set(&target, &limits.tenant).await?;
+            if let Some(limits) = limits.as_mut().filter(|_| !rates.is_empty()) {
+                *limits = rates.set(&target, &limits.tenant).await?;
             }
-            let quota: Quota = ask(&target, whose.call(Method::DELETE)).await?;
+            let quota: Quota = if is_all {
+                ask(&target, whose.call(Method::DELETE)).await?
+            } else {
+                let change = LimitChange {
+                    remove_bytes: only.bytes,
+                    remove_objects: only.objects,
+                    ..LimitChange::default()
+                };
+                whose.change(&target, change).await?
+            };
             print(&whose, &quota, limits, output)
         }
         QuotaCommand::Set {
@@ -149,18 +221,12 @@ pub async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> {
                 Some(tenant) => Some(rates.set(&target, tenant).await?),
                 None => None,
             };
-            let keeps_storage = bytes.is_none() && objects.is_none();
-            let mut call = whose.call(if keeps_storage {
-                Method::GET
-            } else {
-                Method::PUT
-            });
-            for (name, value) in [("bytes", bytes), ("objects", objects)] {
-                if let Some(value) = value {
-                    call = call.query(name, &value.to_string());
-                }
-            }
-            let quota: Quota = ask(&target, call).await?;
+            let change = LimitChange {
+                bytes,
+                objects,
+                ..LimitChange::default()
+            };
+            let quota = whose.change(&target, change).await?;
             print(&whose, &quota, limits, output)?;
             let is_over = |limit: Option<u64>, used| limit.is_some_and(|limit| used > limit);
             if is_over(quota.limit_bytes, quota.bytes)
@@ -184,11 +250,20 @@ fn print(
 ) -> Result<(), Failure> {
     let text = || {
         let (kind, name) = (whose.kind(), &quota.name);
-        let storage = format!("{kind} {name}: {} of {}", used(quota), limit(quota));
-        match &limits {
-            Some(limits) => format!("{storage}\n{}", rate_limits::line(limits)),
-            None => storage,
+        let mut text = format!("{kind} {name}: {}", amounts(quota));
+        match (quota.limit_objects, limit_of(quota).chosen_objects()) {
+            (None, _) if !quota.is_limited() => text.push_str("; no storage quota"),
+            (Some(implied), None) => {
+                text.push_str(&format!(
+                    "\nthe size limit also allows at most {implied} objects"
+                ));
+            }
+            _ => {}
         }
+        if let Some(limits) = &limits {
+            text.push_str(&format!("\n{}", rate_limits::line(limits)));
+        }
+        text
     };
     output.answer(text, || {
         let mut json = json!(quota);

@@ -49,10 +49,13 @@ pub(crate) fn transfer_limit(flag: Option<u64>, environment: &Environment) -> Re
 }
 
 impl RateArgs {
-    pub const UNLIMITED: RateArgs = RateArgs {
-        requests_per_second: Some(0),
-        bandwidth: Some(0),
-    };
+    /// Removes the selected limits.
+    pub fn removing(requests_per_second: bool, bandwidth: bool) -> RateArgs {
+        RateArgs {
+            requests_per_second: requests_per_second.then_some(0),
+            bandwidth: bandwidth.then_some(0),
+        }
+    }
 
     pub fn is_empty(&self) -> bool {
         self.requests_per_second.is_none() && self.bandwidth.is_none()

@@ -3,6 +3,7 @@
 use clap::Args;
 use http::Method;
 use minikv_admin::http::quotas::{AllUsage, Quota};
+use minikv_service::store::Limit;
 use serde_json::json;
 
 use super::client::ClientCall;
@@ -51,24 +52,29 @@ fn text(usage: &AllUsage) -> String {
 }
 
 pub(super) fn line(name: &str, quota: &Quota) -> String {
-    match quota.is_limited() {
-        true => format!("{name:30} {} of {}", used(quota), limit(quota)),
-        false => format!("{name:30} {}", used(quota)),
+    format!("{name:30} {}", amounts(quota))
+}
+
+pub(super) fn limit_of(quota: &Quota) -> Limit {
+    Limit {
+        bytes: quota.limit_bytes,
+        objects: quota.limit_objects,
     }
 }
 
-pub(super) fn used(quota: &Quota) -> String {
-    format!("{}, {} objects", size(quota.bytes), quota.objects)
-}
-
-pub(super) fn limit(quota: &Quota) -> String {
-    let limits = [
-        quota.limit_bytes.map(size),
-        quota.limit_objects.map(|limit| format!("{limit} objects")),
-    ];
-    let limits: Vec<String> = limits.into_iter().flatten().collect();
-    match limits.is_empty() {
-        true => "no limit".to_owned(),
-        false => limits.join(", "),
+/// Each amount with its limit. An object limit that merely follows from the size limit appears once
+/// half of it is used.
+pub(super) fn amounts(quota: &Quota) -> String {
+    let bytes = match quota.limit_bytes {
+        Some(limit) => format!("{} of {}", size(quota.bytes), size(limit)),
+        None => size(quota.bytes),
+    };
+    let near = quota
+        .limit_objects
+        .filter(|limit| quota.objects >= limit / 2);
+    match (quota.objects, limit_of(quota).chosen_objects().or(near)) {
+        (count, Some(limit)) => format!("{bytes}, {count} of {limit} objects"),
+        (1, None) => format!("{bytes}, 1 object"),
+        (count, None) => format!("{bytes}, {count} objects"),
     }
 }

@@ -166,6 +166,12 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("GET", "/admin/v1/buckets/.minikv.audit/compression", ""),
     ("PUT", "/admin/v1/quotas/buckets/demo?bytes=1000000", ""),
     ("PUT", "/admin/v1/quotas/tenants/default", ""),
+    ("PATCH", "/admin/v1/quotas/buckets/demo?objects=5000", ""),
+    (
+        "PATCH",
+        "/admin/v1/quotas/buckets/demo?bytes=1&remove_bytes=true",
+        "",
+    ),
     ("GET", "/admin/v1/quotas/tenants/default", ""),
     ("GET", "/admin/v1/quotas/buckets/none", ""),
     (

@@ -72,6 +72,16 @@ impl Limit {
             objects: self.objects.or(self.bytes.map(enough)),
         }
     }
+
+    /// The object limit, unless it merely follows from the byte limit.
+    #[doc(hidden)]
+    pub fn chosen_objects(self) -> Option<u64> {
+        let bytes_only = Limit {
+            objects: None,
+            ..self
+        };
+        self.objects.filter(|_| self != bytes_only.with_objects())
+    }
 }
 
 /// The usage of a tenant and its buckets.

@@ -50,21 +50,36 @@ impl Router {
     /// Replaces the limit of an account. On return, no group accepts more than the new limit
     /// allows.
     pub async fn set_limit(&self, account: AccountId, limit: Limit) -> Result<(), KvError> {
-        self.require_version(DEALS).await?;
-        let change = self.change_limit(account, limit);
-        self.waiting.alone(account, change).await
+        self.change_limit(account, &|_| limit).await.map(drop)
     }
 
-    fn change_limit(&self, account: AccountId, limit: Limit) -> BoxFuture<'_, Result<(), KvError>> {
+    /// Like `set_limit`, with a limit that depends on the current one. A concurrent change is not
+    /// lost, because `change` then runs again. It must be idempotent.
+    pub(crate) async fn change_limit(
+        &self,
+        account: AccountId,
+        change: &(dyn Fn(Limit) -> Limit + Sync),
+    ) -> Result<Limit, KvError> {
+        self.require_version(DEALS).await?;
+        let dealing = self.deal_new_limit(account, change);
+        self.waiting.alone(account, dealing).await
+    }
+
+    fn deal_new_limit<'a>(
+        &'a self,
+        account: AccountId,
+        change: &'a (dyn Fn(Limit) -> Limit + Sync),
+    ) -> BoxFuture<'a, Result<Limit, KvError>> {
         Box::pin(async move {
             for _ in 0..MAX_LOST_RACES_OF_A_CHANGE {
                 let look = self.look(account).await?;
+                let limit = change(look.limit());
                 let is_dealt = look.deal.epoch > 0 || limit == Limit::NONE;
                 if is_dealt && look.limit() == limit && !look.is_under_way() {
-                    return Ok(());
+                    return Ok(limit);
                 }
                 if self.deal(account, &look, limit, &[]).await?.is_some() {
-                    return Ok(());
+                    return Ok(limit);
                 }
                 pause().await;
             }

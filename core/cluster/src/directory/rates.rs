@@ -37,29 +37,33 @@ impl Router {
         parsed.ok_or_else(|| KvError::Damaged("the rate limits of a tenant".to_owned()))
     }
 
-    pub(crate) async fn set_tenant_rates(
+    /// Returns the new limits. `change` runs again if they were changed concurrently.
+    pub(crate) async fn change_tenant_rates(
         self: &Arc<Self>,
         tenant: TenantId,
-        rates: TenantRates,
-    ) -> Result<(), KvError> {
+        change: &(dyn Fn(TenantRates) -> TenantRates + Sync),
+    ) -> Result<TenantRates, KvError> {
         let (directory, key) = (self.directory()?, tenant.0.to_be_bytes());
-        let value = (rates != TenantRates::default()).then(|| Bytes::from(rates.encode_to_vec()));
         loop {
             let stored = directory
                 .query(|view| read::opaque(view, TABLE, &key))
                 .await?;
-            if stored.as_ref().map(|row| &row.value) == value.as_ref() {
-                return Ok(());
+            let old = TenantRates::decode(stored.as_ref().map_or(&[][..], |row| &row.value[..]))
+                .map_err(|_| KvError::Damaged("the rate limits of a tenant".to_owned()))?;
+            let rates = change(old);
+            if rates == old {
+                return Ok(rates);
             }
             self.require_version(TENANT_RATES).await?;
             let body = Body::PutOpaque(wire::PutOpaque {
                 table: u32::from(TABLE),
                 key: Bytes::copy_from_slice(&key),
-                value: value.clone(),
+                value: (rates != TenantRates::default())
+                    .then(|| Bytes::from(rates.encode_to_vec())),
                 revision: stored.map_or(0, |row| row.revision),
             });
             if let Outcome::Done(_) = self.directory_command(body, WriteKind::Releasing).await? {
-                return Ok(());
+                return Ok(rates);
             }
         }
     }

@@ -373,7 +373,17 @@ impl Kv {
         tenant: TenantId,
         rates: TenantRates,
     ) -> BoxFuture<'_, Result<(), KvError>> {
-        Box::pin(self.router().set_tenant_rates(tenant, rates))
+        Box::pin(async move { self.change_tenant_rates(tenant, &|_| rates).await.map(drop) })
+    }
+
+    /// Atomically derives the tenant's rate limits from its current ones, and returns them.
+    #[doc(hidden)]
+    pub fn change_tenant_rates<'a>(
+        &'a self,
+        tenant: TenantId,
+        change: &'a (dyn Fn(TenantRates) -> TenantRates + Sync),
+    ) -> BoxFuture<'a, Result<TenantRates, KvError>> {
+        Box::pin(self.router().change_tenant_rates(tenant, change))
     }
 
     /// Whether this is a rehearsal with a copy of a store. Nothing may then be deleted because of its

@@ -25,9 +25,19 @@ impl Kv {
     /// limit on objects. Later writes that exceed it are rejected; existing data is kept. Fails
     /// with `Refused(NoSuchBucket | NoSuchTenant)`.
     pub async fn set_limit(&self, account: AccountId, limit: Limit) -> Result<Limit, KvError> {
-        let limit = limit.with_objects();
-        self.router().set_limit(account, limit).await?;
-        Ok(limit)
+        self.change_limit(account, &|_| limit).await
+    }
+
+    /// Like `set_limit`, with a limit that is atomically derived from the current one. `change` must
+    /// be idempotent.
+    #[doc(hidden)]
+    pub async fn change_limit(
+        &self,
+        account: AccountId,
+        change: &(dyn Fn(Limit) -> Limit + Sync),
+    ) -> Result<Limit, KvError> {
+        let with_objects = |old: Limit| change(old).with_objects();
+        self.router().change_limit(account, &with_objects).await
     }
 
     /// Usage and limits of all tenants, sorted by tenant name. Does not include their buckets.

@@ -5,6 +5,7 @@
 //!   GET               /admin/v1/usage/history             ?tenant= or ?bucket=
 //!   GET, PUT, DELETE  /admin/v1/quotas/tenants/TENANT    PUT: ?bytes=N&objects=N
 //!   GET, PUT, DELETE  /admin/v1/quotas/buckets/BUCKET
+//!   PATCH             either quota                       unlike PUT, keeps the limits that it does not name
 //! ```
 //! Always true: fields are added, but never renamed or removed. The `names` test enforces this.
 
@@ -16,7 +17,7 @@ use axum::response::Response;
 use minikv_cluster::kv::{DirectoryPage, ListWindow};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
-use minikv_service::ops::{self, OpError, QuotaSubject};
+use minikv_service::ops::{self, LimitChange, OpError, QuotaSubject};
 use minikv_service::store::{AccountId, Limit, TenantUsage, Usage};
 use minikv_service::tenancy::history::HistoryScope;
 use minikv_service::tenancy::identity::list::ListHint;
@@ -251,6 +252,23 @@ pub async fn set(
     }
     let put = ops::put_quota(&state.operations, &root(), &kind.named(name), limit).await;
     answered(kind, put)
+}
+
+/// Responds with the updated quota.
+pub(super) async fn change(
+    State(state): State<Arc<HttpState>>,
+    Path((kind, name)): Path<(Kind, String)>,
+    Query(change): Query<LimitChange>,
+) -> Response {
+    if (change.remove_bytes && change.bytes.is_some())
+        || (change.remove_objects && change.objects.is_some())
+    {
+        let why = "a limit cannot be both set and removed";
+        return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
+    }
+    let (whose, apply) = (kind.named(name), |old: Limit| change.apply(old));
+    let changed = ops::change_quota(&state.operations, &root(), &whose, &apply).await;
+    answered(kind, changed)
 }
 
 pub async fn unset(

@@ -16,11 +16,11 @@ use minikv_model::auth::action::Action::{
     ReadUsage,
 };
 use minikv_service::declared::{DeclaredSchedule, DeclaredState};
-use minikv_service::ops::Explained;
 use minikv_service::ops::apply::ApplyOptions;
 use minikv_service::ops::bucket_snapshots::{ListedSnapshot, SnapshotList};
 use minikv_service::ops::point_in_time::{PastFolder, RewindStep};
 use minikv_service::ops::replication::ReplicationChange;
+use minikv_service::ops::{Explained, LimitChange};
 use minikv_service::tenancy::audit::search::{AuditRecords, Search};
 use minikv_service::tenancy::audit::verify::Verified;
 use minikv_service::tenancy::identity::bucket_grants::BucketGrant;
@@ -394,8 +394,12 @@ pub static ROUTES: &[Route] = routes! {
         operation("quota", "Get the usage and quota of a tenant or bucket")
             .place::<quotas::Kind>("kind").answers::<quotas::Quota>().or(&[404, 409]);
     PUT "/admin/v1/quotas/{kind}/{name}" => quotas::set, Policy(ManageQuotas), All,
-        operation("setQuota", "Set a quota")
+        operation("setQuota", "Replace all limits of a quota")
             .place::<quotas::Kind>("kind").query::<quotas::QuotaChange>()
+            .answers::<quotas::Quota>().or(&[404, 409]);
+    PATCH "/admin/v1/quotas/{kind}/{name}" => quotas::change, Policy(ManageQuotas), All,
+        operation("changeQuota", "Set or remove some limits of a quota, and keep the others")
+            .place::<quotas::Kind>("kind").query::<LimitChange>()
             .answers::<quotas::Quota>().or(&[404, 409]);
     DELETE "/admin/v1/quotas/{kind}/{name}" => quotas::unset, Policy(ManageQuotas), All,
         operation("unsetQuota", "Remove a quota")

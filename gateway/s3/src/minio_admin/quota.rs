@@ -40,14 +40,8 @@ pub async fn set(admin: &Admin, bucket: &str, text: &[u8]) -> Result<AdminReply,
     match wanted.size.max(wanted.quota) {
         0 => admin.ask(Method::DELETE, &path, Bytes::new()).await?,
         bytes => {
-            // Preserve any limit on the object count, which mc does not support.
-            let now = admin.ask(Method::GET, &path, Bytes::new()).await?;
             let path = path.and("bytes", &bytes.to_string());
-            let path = match now["limit_objects"].as_u64() {
-                Some(objects) => path.and("objects", &objects.to_string()),
-                None => path,
-            };
-            admin.ask(Method::PUT, &path, Bytes::new()).await?
+            admin.ask(Method::PATCH, &path, Bytes::new()).await?
         }
     };
     Ok(AdminReply::Nothing(StatusCode::OK))

@@ -155,8 +155,8 @@ pub use public_access::{explain_public_access, public_access, public_bucket_page
 pub use put_object::{PutObject, PutReply, put_object, put_object_with};
 pub use put_object_tagging::put_object_tagging;
 pub use quotas::{
-    Quota, QuotaSubject, continued_tenant, find_account, get_quota, put_quota, tenant_ids, usage,
-    usage_of_tenants, usage_page, usage_sample,
+    LimitChange, Quota, QuotaSubject, change_quota, continued_tenant, find_account, get_quota,
+    put_quota, tenant_ids, usage, usage_of_tenants, usage_page, usage_sample,
 };
 pub use range::{MAX_VALUE_BYTES, RangeLine, RangeObjects, RangeReply, RangeStart, range_objects};
 pub use rate_limits::{change_rate_limits, follow_rate_limits, rate_limits};

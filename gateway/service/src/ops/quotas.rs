@@ -8,6 +8,8 @@ use minikv_cluster::kv::{BucketUsage, DirectoryPage, IdentityView, Kv, ListWindo
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::PrincipalRole;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::ops::{OpContext, OpError, authorize};
 use crate::store::{AccountId, GatewayStore, KvError, Limit, TenantId, TenantUsage, Usage};
@@ -27,6 +29,29 @@ pub struct Quota {
     pub name: String,
     pub usage: Usage,
     pub limit: Limit,
+}
+
+/// A change of some of a quota's limits. An absent limit stays as it is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct LimitChange {
+    pub bytes: Option<u64>,
+    pub objects: Option<u64>,
+    pub remove_bytes: bool,
+    /// A remaining limit on bytes still allows only one object per KiB, and at least 1,000.
+    pub remove_objects: bool,
+}
+
+impl LimitChange {
+    /// An object limit that follows from the old byte limit is dropped, so that it follows the new one.
+    pub fn apply(self, old: Limit) -> Limit {
+        Limit {
+            bytes: self.bytes.or(old.bytes.filter(|_| !self.remove_bytes)),
+            objects: self
+                .objects
+                .or(old.chosen_objects().filter(|_| !self.remove_objects)),
+        }
+    }
 }
 
 fn failed(error: KvError) -> OpError {
@@ -84,13 +109,23 @@ pub async fn put_quota(
     whose: &QuotaSubject,
     limit: Limit,
 ) -> Result<Option<Quota>, OpError> {
+    change_quota(ctx, caller, whose, &|_| limit).await
+}
+
+/// Like `put_quota`, with a limit that is atomically derived from the current one.
+pub async fn change_quota(
+    ctx: &OpContext,
+    caller: &Caller,
+    whose: &QuotaSubject,
+    change: &(dyn Fn(Limit) -> Limit + Sync),
+) -> Result<Option<Quota>, OpError> {
     let store = open(ctx, caller, Action::ManageQuotas).await?;
     let Some((account, _)) = find(store, whose).await? else {
         return Ok(None);
     };
     let (QuotaSubject::Tenant(name) | QuotaSubject::Bucket(name)) = whose;
     let quota = read(store, account, name).await?;
-    let limit = store.kv().set_limit(account, limit).await;
+    let limit = store.kv().change_limit(account, change).await;
     let limit = limit.map_err(failed)?;
     Ok(Some(Quota { limit, ..quota }))
 }

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use crate::ops::{OpContext, OpError, quotas};
 use crate::store::{KvError, TenantId};
 use crate::tenancy::rates::{RateChange, Rates};
-use crate::tenancy::tenant::is_system;
+use crate::tenancy::tenant::{find_tenant, is_system};
 
 /// How soon a change takes effect on other servers.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -61,17 +61,19 @@ pub async fn change_rate_limits(
     change: RateChange,
 ) -> Result<Option<TenantRates>, OpError> {
     let kv = quotas::open(ctx, caller, Action::ManageQuotas).await?.kv();
-    let look = |view: &IdentityView<'_>| match view.tenant_named(tenant)? {
-        Some(found) if !is_system(tenant) => Ok(Some((view.rates(found.id)?, found))),
-        _ => Ok(None),
-    };
-    let Some((old, tenant)) = kv.identities(look).await.map_err(failed)? else {
+    let found = kv.identities(|view| find_tenant(view, tenant)).await;
+    let Some(tenant) = found.map_err(failed)? else {
         return Ok(None);
     };
-    let new = change
-        .apply(old)
+    // Whether a change is valid does not depend on the old limits.
+    change
+        .apply(TenantRates::default())
         .map_err(|error| OpError::Request(error.to_string()))?;
-    kv.set_tenant_rates(tenant.id, new).await.map_err(failed)?;
+    let apply = |old: TenantRates| change.apply(old).unwrap_or(old);
+    let new = kv
+        .change_tenant_rates(tenant.id, &apply)
+        .await
+        .map_err(failed)?;
     if let Err(error) = refresh(kv, ctx.rates()).await {
         tracing::debug!(%error, "the new rate limits take effect at the next refresh");
     }

@@ -49,12 +49,7 @@ const ANY_OBJECTS: u64 = 1_000_000_000_000_000;
 
 /// The object limit of a quota, unless it merely follows from the byte limit.
 fn chosen_objects(DeclaredQuota { bytes, objects }: DeclaredQuota) -> Option<u64> {
-    let implied = Limit {
-        bytes,
-        objects: None,
-    }
-    .with_objects();
-    objects.filter(|_| objects != implied.objects)
+    Limit { bytes, objects }.chosen_objects()
 }
 
 /// The default tenant's groups, users and access keys.
