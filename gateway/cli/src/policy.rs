@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use http::Method;
-use minikv_admin::http::explain::Question;
+use minikv_admin::http::explain::{Question, read_target};
 use minikv_admin::http::identity::Policies;
+use minikv_admin::http::whoami::OwnIdentity;
 use minikv_model::auth::policy::Dialect;
 use minikv_service::ops::Explained;
 use minikv_service::tenancy::identity::list::PolicyDocument;
@@ -16,7 +17,8 @@ use serde_json::{Value, json};
 use super::client::ClientCall;
 use super::client::body::CallBody;
 use super::cluster::ask;
-use super::exit::Failure;
+use super::connection::ConnectionArgs;
+use super::exit::{Exit, Failure};
 use super::identity::{TenantScopeArgs, print};
 use super::output::Output;
 use super::value_file::read_bytes;
@@ -69,6 +71,15 @@ Examples:
 
 The request is evaluated as if it were sent now from this machine, or from the --source-ip address. No data is read or changed.")]
     Explain(Explain),
+    /// Allow a user one action on one resource
+    #[command(after_help = "\
+Examples:
+  minikv policy allow --user alice PUT photos/a.jpg
+  minikv policy allow --user alice --tenant acme s3:ListBucket photos/2026/
+
+This attaches a generated policy, which `minikv policy detach` removes. Names are taken literally, without wildcards. To give access to \
+a whole bucket, use `minikv bucket grant`.")]
+    Allow(AllowArgs),
     /// Delete a policy that is not in use
     #[command(after_help = "Examples:\n  minikv policy delete only-photos")]
     Delete(PolicyNameArgs),
@@ -118,6 +129,19 @@ struct Explain {
     place: TenantScopeArgs,
 }
 
+#[derive(Args, Debug)]
+struct AllowArgs {
+    /// Action to allow, such as s3:GetObject, GET, PUT or DELETE
+    action: String,
+    /// BUCKET or BUCKET/KEY, or BUCKET/PREFIX for listings
+    resource: Option<String>,
+    /// User name
+    #[arg(long, value_name = "NAME")]
+    user: String,
+    #[command(flatten)]
+    place: TenantScopeArgs,
+}
+
 pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
     match args.what {
         PolicyCommand::Put {
@@ -159,6 +183,7 @@ pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
             })
         }
         PolicyCommand::Explain(question) => explain(question, output).await,
+        PolicyCommand::Allow(args) => allow(args, output).await,
         PolicyCommand::Attach(of) => change(&of, "attach", "attached", "to", output).await,
         PolicyCommand::Detach(of) => change(&of, "detach", "detached", "from", output).await,
         PolicyCommand::Delete(PolicyNameArgs { name, place }) => {
@@ -167,6 +192,51 @@ pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
             output.answer(|| format!("deleted policy {name}"), || done)
         }
     }
+}
+
+async fn evaluate(target: &ConnectionArgs, question: &Question) -> Result<Explained, Failure> {
+    let mut call = ClientCall::new(Method::GET).path("/admin/v1/explain");
+    if let Value::Object(words) = json!(question) {
+        for (name, value) in words {
+            let text = value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned);
+            call = call.query(&name, &text);
+        }
+    }
+    ask(target, call).await
+}
+
+async fn allow(args: AllowArgs, output: Output) -> Result<(), Failure> {
+    let mut place = args.place;
+    // Without a tenant, root's policy would belong to all tenants.
+    if place.tenant.is_none() {
+        let own: OwnIdentity = place.read(place.call(Method::GET, &["whoami"])).await?;
+        place.tenant = Some(own.tenant);
+    }
+    let question = Question {
+        action: args.action,
+        resource: args.resource,
+        user: Some(args.user),
+        tenant: place.tenant.clone(),
+        ..Question::default()
+    };
+    let target = read_target(&question).map_err(|why| Failure::new(Exit::Usage, why))?;
+    let (name, text) = target.policy();
+    // This fails for an unknown user, before a policy is left behind.
+    evaluate(&place.target, &question).await?;
+    let put = place
+        .call(Method::PUT, &["policies", &name])
+        .query("dialect", "aws")
+        .content(CallBody::Bytes(text.into()), None);
+    place.read::<Value>(put).await?;
+    let attachment = PolicyAttachmentArgs {
+        name,
+        user: question.user,
+        group: None,
+        place,
+    };
+    change(&attachment, "attach", "attached", "to", output).await
 }
 
 async fn explain(asked: Explain, output: Output) -> Result<(), Failure> {
@@ -179,16 +249,7 @@ async fn explain(asked: Explain, output: Output) -> Result<(), Failure> {
         anyone: asked.anyone,
         source_ip: asked.source_ip,
     };
-    let mut call = ClientCall::new(Method::GET).path("/admin/v1/explain");
-    if let Value::Object(words) = json!(question) {
-        for (name, value) in words {
-            let text = value
-                .as_str()
-                .map_or_else(|| value.to_string(), str::to_owned);
-            call = call.query(&name, &text);
-        }
-    }
-    let explained: Explained = ask(&asked.place.target, call).await?;
+    let explained = evaluate(&asked.place.target, &question).await?;
     let text = || {
         let word = if explained.allowed {
             "allowed"

@@ -92,6 +92,7 @@ const TOPICS: [(&str, &[&str]); 18] = [
             "policy get",
             "policy ls",
             "policy explain",
+            "policy allow",
             "policy attach",
             "policy detach",
             "policy delete",

@@ -15,8 +15,10 @@ use minikv_model::auth::caller::{Caller, RequestFacts, SignatureInfo};
 use minikv_model::auth::claim::Version;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::Principal;
+use minikv_model::config::client_snippets::shell_quoted;
 use minikv_model::object::nearest::nearest;
 use minikv_service::ops::{self, ExplainQuery, Explained};
+use minikv_service::tenancy::identity::action_grants::ActionTarget;
 use minikv_service::tenancy::identity::change::{ChangeError, UserRef};
 use minikv_service::tenancy::identity::subject::ExplainSubject;
 use schemars::JsonSchema;
@@ -53,7 +55,7 @@ pub struct Question {
 }
 
 pub async fn explain(by: AdminContext, Query(question): Query<Question>) -> Response {
-    let asked = match ExplainTarget::read(&question) {
+    let asked = match read_target(&question) {
         Ok(asked) => asked,
         Err(words) => {
             return ChangeError::Invalid(words).into_response();
@@ -122,7 +124,7 @@ async fn find(
         })),
         (None, None, false) => Ok(Ok(ExplainSubject {
             who: by.who.who.clone(),
-            named: format!("--user {}", by.who.who.user_name()),
+            named: format!("--user {}", shell_quoted(by.who.who.user_name())),
         })),
         _ => {
             let words = "specify only one of user, key and anyone";
@@ -131,63 +133,52 @@ async fn find(
     }
 }
 
-/// The action and resource to evaluate.
-struct ExplainTarget<'a> {
-    action: Action,
-    bucket: Option<&'a str>,
-    key: Option<&'a str>,
-    /// Set for listings.
-    prefix: Option<&'a str>,
-}
-
-impl ExplainTarget<'_> {
-    /// The error explains the expected input.
-    fn read(question: &Question) -> Result<ExplainTarget<'_>, String> {
-        let resource = question.resource.as_deref().map(without_scheme);
-        let (bucket, rest) = match resource.map(|text| text.split_once('/')) {
-            None => (None, None),
-            Some(None) => (resource, None),
-            Some(Some((bucket, rest))) => (Some(bucket), Some(rest)),
-        };
-        let bucket = bucket.filter(|bucket| !bucket.is_empty());
-        let key = rest.filter(|key| bucket.is_some() && !key.is_empty());
-        let action = read_action(&question.action, bucket.is_some(), key.is_some());
-        let action = action.map_err(|why| match resource {
-            Some(text) if read_action(text, true, true).is_ok() => {
-                let given = &question.action;
-                format!("the action comes before the resource: {text} {given}")
-            }
-            _ => why,
-        })?;
-        let name = action.name();
-        let lists = name.starts_with("s3:ListBucket");
-        match (action.scope(), bucket, key) {
-            (ActionScope::Service, None, _)
-            | (ActionScope::Bucket, Some(_), None)
-            | (ActionScope::Object, Some(_), Some(_)) => {}
-            (ActionScope::Bucket, Some(_), Some(_)) if lists => {}
-            (ActionScope::Service, Some(_), _) => {
-                return Err(format!(
-                    "{name} does not apply to a bucket; omit the resource"
-                ));
-            }
-            (ActionScope::Bucket, Some(_), Some(_)) => {
-                return Err(format!("{name} applies to a bucket; omit the key"));
-            }
-            (ActionScope::Bucket, None, _) => {
-                return Err(format!("specify the bucket: {name} BUCKET"));
-            }
-            (ActionScope::Object, ..) => {
-                return Err(format!("specify the object: {name} BUCKET/KEY"));
-            }
+/// The action and resource to evaluate. The error explains the expected input.
+pub fn read_target(question: &Question) -> Result<ActionTarget<'_>, String> {
+    let resource = question.resource.as_deref().map(without_scheme);
+    let (bucket, rest) = match resource.map(|text| text.split_once('/')) {
+        None => (None, None),
+        Some(None) => (resource, None),
+        Some(Some((bucket, rest))) => (Some(bucket), Some(rest)),
+    };
+    let bucket = bucket.filter(|bucket| !bucket.is_empty());
+    let key = rest.filter(|key| bucket.is_some() && !key.is_empty());
+    let action = read_action(&question.action, bucket.is_some(), key.is_some());
+    let action = action.map_err(|why| match resource {
+        Some(text) if read_action(text, true, true).is_ok() => {
+            let given = &question.action;
+            format!("the action comes before the resource: {text} {given}")
         }
-        Ok(ExplainTarget {
-            action,
-            bucket,
-            key: key.filter(|_| !lists),
-            prefix: rest.filter(|_| lists),
-        })
+        _ => why,
+    })?;
+    let name = action.name();
+    let lists = name.starts_with("s3:ListBucket");
+    match (action.scope(), bucket, key) {
+        (ActionScope::Service, None, _)
+        | (ActionScope::Bucket, Some(_), None)
+        | (ActionScope::Object, Some(_), Some(_)) => {}
+        (ActionScope::Bucket, Some(_), Some(_)) if lists => {}
+        (ActionScope::Service, Some(_), _) => {
+            return Err(format!(
+                "{name} does not apply to a bucket; omit the resource"
+            ));
+        }
+        (ActionScope::Bucket, Some(_), Some(_)) => {
+            return Err(format!("{name} applies to a bucket; omit the key"));
+        }
+        (ActionScope::Bucket, None, _) => {
+            return Err(format!("specify the bucket: {name} BUCKET"));
+        }
+        (ActionScope::Object, ..) => {
+            return Err(format!("specify the object: {name} BUCKET/KEY"));
+        }
     }
+    Ok(ActionTarget {
+        action,
+        bucket,
+        key: key.filter(|_| !lists),
+        prefix: rest.filter(|_| lists),
+    })
 }
 
 /// S3 operations that are authorized by an action with a different name.
@@ -268,7 +259,7 @@ mod tests {
             resource: Some(resource.to_owned()).filter(|resource| !resource.is_empty()),
             ..Question::default()
         };
-        let what = ExplainTarget::read(&question)?;
+        let what = read_target(&question)?;
         let parts = [what.bucket, what.key, what.prefix].map(|part| part.unwrap_or("-"));
         Ok((what.action.name(), parts.join(" ")))
     }

@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * the result matches that of a real request, because both use the same authorization function;
-//! * a remedy is tested before it is suggested;
+//! * a remedy allows the request and nothing else. A command that is meant to suffice is tested first;
 //! * a bucket policy is quoted only to callers that may read it.
 
 use std::sync::Arc;
@@ -10,16 +10,21 @@ use std::sync::Arc;
 use minikv_model::auth::action::ActionScope;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::condition_values::ObjectContext;
-use minikv_model::auth::member::{AttachedPolicy, DirectoryUser};
+use minikv_model::auth::member::AttachedPolicy;
 use minikv_model::auth::permit::{AccessTarget, Action, Decision, Reason, decide};
-use minikv_model::auth::policy::{Dialect, Policy, builtin};
+use minikv_model::auth::policy::{Dialect, Policy};
 use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
+use minikv_model::config::client_snippets::shell_quoted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::authorize::VersionAccessFacts;
 use super::{OpContext, OpError, authorize};
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::identity::action_grants::ActionTarget;
+
+const OVERRIDING_DENY: &str =
+    "a Deny overrides every Allow: exclude this request from that statement of";
 
 /// A hypothetical request.
 pub struct ExplainQuery<'a> {
@@ -191,11 +196,8 @@ fn in_words(
             if allowed {
                 return explained;
             }
-            let fix = match source {
-                Some(source) => format!("remove the policy from {source}"),
-                None => format!("run minikv policy detach {name} {}", asked.named),
-            };
-            explained.instead(format!("a Deny overrides every Allow: change that statement, or {fix}"))
+            // Detaching the policy would lift all of its other restrictions too.
+            explained.instead(format!("{OVERRIDING_DENY} the policy {name}"))
         }
         Reason::BucketPolicy(number) => {
             let explained = match of_bucket {
@@ -208,9 +210,7 @@ fn in_words(
             };
             match allowed {
                 true => explained,
-                false => explained.instead(
-                    "a Deny overrides every Allow: change that statement of the bucket's policy",
-                ),
+                false => explained.instead(format!("{OVERRIDING_DENY} the bucket's policy")),
             }
         }
         Reason::Acl => new(Ground::Acl, "an ACL of the bucket or of the object allows it"),
@@ -223,14 +223,14 @@ fn in_words(
             "the policy of the access key itself does not allow it",
         )
         .instead(format!(
-            "another key of the same user: minikv access-key create {}",
-            asked.named
+            "a key whose own policy also allows {}",
+            permission(&target_of(asked))
         )),
         Reason::PublicAccessBlock => new(
             Ground::PublicAccessBlock,
             "the bucket's policy allows it for everyone, but the bucket's PublicAccessBlock forbids that (RestrictPublicBuckets)",
         )
-        .instead("a bucket policy that names specific principals, or turning off RestrictPublicBuckets"),
+        .instead("a bucket policy that names specific principals instead of everyone"),
         Reason::Unreadable => new(Ground::Damage, "the settings of the bucket cannot be read")
             .instead("use the root key to set the bucket's policy again"),
         Reason::Nothing => {
@@ -243,37 +243,70 @@ fn in_words(
     }
 }
 
-/// Suggests a change that would allow a request that no policy allows.
+fn target_of<'a>(asked: &ExplainQuery<'a>) -> ActionTarget<'a> {
+    ActionTarget {
+        action: asked.action,
+        bucket: asked.bucket,
+        key: asked
+            .key
+            .filter(|_| asked.action.scope() == ActionScope::Object),
+        prefix: asked.caller.parameter("prefix"),
+    }
+}
+
+/// Describes the statement that allows only this.
+fn permission(target: &ActionTarget<'_>) -> String {
+    let condition = target
+        .prefix_pattern()
+        .map(|pattern| format!(" with an s3:prefix like {pattern}"))
+        .unwrap_or_default();
+    format!(
+        "{} on {}{condition}",
+        target.action.name(),
+        target.resource()
+    )
+}
+
+/// Suggests the smallest change that would allow a request that no policy allows.
 fn remedy(
     asked: &ExplainQuery<'_>,
     caller: &Caller,
     decide: &dyn Fn(&Caller) -> Decision,
 ) -> Option<String> {
+    let target = target_of(asked);
+    let mut also = String::new();
     if let Some(member) = &caller.member {
-        let mut roles: Vec<_> = builtin::ALL.iter().collect();
-        roles.sort_by_key(|role| rights(&role.policy));
-        let role = roles.into_iter().find(|role| {
-            let with_role = caller.as_now(with(caller, member, role));
-            matches!(decide(&with_role), Decision::Allowed(_))
-        });
-        if let Some(role) = role {
-            return Some(format!(
-                "minikv policy attach {} {}",
-                role.name, asked.named
-            ));
+        let needed: Vec<_> = std::iter::once(asked.action)
+            .chain(member.prerequisite(asked.action))
+            .map(|action| ActionTarget { action, ..target })
+            .collect();
+        let path = target
+            .path()
+            .map(|path| format!(" {}", shell_quoted(&path)))
+            .unwrap_or_default();
+        let commands: Vec<_> = needed
+            .iter()
+            .map(|one| {
+                format!(
+                    "minikv policy allow {} {}{path}",
+                    asked.named,
+                    one.action.name()
+                )
+            })
+            .collect();
+        let commands = commands.join(" && ");
+        let granted = caller.as_now(with_grants(caller, &needed)?);
+        if matches!(decide(&granted), Decision::Allowed(_)) {
+            return Some(commands);
         }
+        also = format!(
+            ". The owner is another tenant, so one of the user's policies must allow it too: {commands}"
+        );
     }
     // Users defined in the config file cannot be granted server-level actions.
     let bucket = asked
         .bucket
         .filter(|_| asked.action != Action::CreateBucket)?;
-    let resource = match asked
-        .key
-        .filter(|_| asked.action.scope() == ActionScope::Object)
-    {
-        Some(key) => format!("{bucket}/{key}"),
-        None => bucket.to_owned(),
-    };
     let principal = match caller.role {
         PrincipalRole::Nobody => "\"*\"".to_owned(),
         _ => format!(
@@ -282,32 +315,23 @@ fn remedy(
             caller.user_name()
         ),
     };
-    let also = match caller.member {
-        Some(_) => {
-            ". The bucket belongs to another tenant, so one of the user's policies must allow it too"
-        }
-        None => "",
-    };
     Some(format!(
-        "a policy of bucket {bucket} that allows {} on arn:aws:s3:::{resource} to the Principal {principal}{also}",
-        asked.action.name()
+        "a policy of bucket {bucket} that allows {} to the Principal {principal}{also}",
+        permission(&target)
     ))
 }
 
-/// The number of actions that a policy can allow. A narrower policy is a better suggestion.
-fn rights(policy: &Policy) -> usize {
-    let all = Action::ALL.iter();
-    all.filter(|action| policy.can_allow(**action)).count()
-}
-
-/// The same user, with one more policy.
-fn with(caller: &Caller, member: &DirectoryUser, role: &builtin::Builtin) -> Arc<Principal> {
-    let mut member = member.clone();
-    member.policies.push(AttachedPolicy {
-        name: role.name.into(),
-        policy: Arc::new(role.policy.clone()),
-    });
+/// The same user, with the policies that `policy allow` would attach. `None` if no policy can name
+/// the resource.
+fn with_grants(caller: &Caller, grants: &[ActionTarget<'_>]) -> Option<Arc<Principal>> {
     let mut principal = Principal::clone(caller);
-    principal.member = Some(Arc::new(member));
-    Arc::new(principal)
+    let member = Arc::make_mut(principal.member.as_mut()?);
+    for grant in grants {
+        let (name, text) = grant.policy();
+        member.policies.push(AttachedPolicy {
+            name: name.into(),
+            policy: Arc::new(Policy::parse_user(text.as_bytes(), Dialect::Aws).ok()?),
+        });
+    }
+    Some(Arc::new(principal))
 }

@@ -32,6 +32,7 @@ macro_rules! refuse {
 }
 
 pub mod access_keys;
+pub mod action_grants;
 pub mod bucket_grants;
 pub mod change;
 pub mod groups;

@@ -9,6 +9,7 @@ use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityView};
 use minikv_model::auth::member::DirectoryUser;
 use minikv_model::auth::principal::{Principal, PrincipalRole};
+use minikv_model::config::client_snippets::shell_quoted;
 
 use super::change::{ChangeError, UserRef, managed_key, managed_user};
 use super::permissions::{Permissions, StoredUser};
@@ -133,6 +134,7 @@ impl Identities {
 }
 
 fn named(user: &str, tenant: &str) -> String {
+    let user = shell_quoted(user);
     match tenant {
         "default" => format!("--user {user}"),
         tenant => format!("--user {user} --tenant {tenant}"),
