@@ -26,7 +26,7 @@ use super::list::Listed;
 use super::minio_attachments::PolicyHolder;
 use super::permissions::{PolicySource, StoredUser};
 use super::rights::Rights;
-use super::{Identities, PolicyText, indexes, policy_text, rows};
+use super::{Identities, PolicyText, action_grants, indexes, policy_text, rows};
 use crate::tenancy::tenant::bucket_of_tenant;
 
 // Stored grants are recognized by their contents, so these lists cannot change.
@@ -316,22 +316,45 @@ fn may_allow(policy: &Policy, action: Action, bucket: &str) -> bool {
         || (policy.can_allow(action) && policy.text().contains(&format!(":::{bucket}/")))
 }
 
-/// Deletes the policy of a grant that nothing uses, because it would keep its tenant from being deleted.
-fn delete_if_unused(
-    view: &IdentityView<'_>,
+/// Whether `bucket grant` or `policy allow` created this policy, and it has not been edited.
+fn is_generated(name: &str, row: &rows::PolicyRow) -> bool {
+    let is_grant = |level: AccessLevel| {
+        name.strip_prefix(&level.policy_name(""))
+            .is_some_and(|bucket| level.is_stored_in(row, bucket))
+    };
+    AccessLevel::ALL.into_iter().any(is_grant) || action_grants::is_generated(name, &row.text)
+}
+
+/// Deletes the generated policies of a tenant without users, because they would keep it from being
+/// deleted.
+pub(super) async fn delete_unused_grants(
+    identities: &Identities,
     by: Rights<'_>,
-    tenant: TenantId,
-    bucket: &str,
-    level: AccessLevel,
-) -> Planned<()> {
-    let name = level.policy_name(bucket);
-    let is_unused = rows::policy(view, tenant, &name)?.is_some_and(|row| level.is_stored_in(&row, bucket))
-        && may_pass_on(view, by, tenant, &name)?.is_ok()
-        && indexes::policy_holder(view, Some(tenant), &name)?.is_none()
+    name: &str,
+) -> Result<(), ChangeError> {
+    let look = |view: &IdentityView<'_>| -> Listed<Vec<(TenantId, String, rows::PolicyRow)>> {
+        let tenant = settled!(super::change::tenant(view, by, Some(name))?).id;
+        if rows::count_users(view, tenant)? > 0 {
+            return Ok(Ok(Vec::new()));
+        }
+        rows::policies(view, Some(tenant)).map(Ok)
+    };
+    for (tenant, policy, _) in identities.list(look).await? {
+        identities
+            .change(&|view| delete_if_unused(view, tenant, &policy))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Deletes a generated policy that nothing uses.
+fn delete_if_unused(view: &IdentityView<'_>, tenant: TenantId, name: &str) -> Planned<()> {
+    let is_unused = rows::policy(view, tenant, name)?.is_some_and(|row| is_generated(name, &row))
+        && indexes::policy_holder(view, Some(tenant), name)?.is_none()
         // A provider's claims can name any policy.
         && rows::providers(view)?.iter().all(|(_, row)| row.tenant != tenant.0);
     let change = if is_unused {
-        IdentityChange::Delete(rows::policy_key(tenant, &name))
+        IdentityChange::Delete(rows::policy_key(tenant, name))
     } else {
         IdentityChange::Nothing
     };
@@ -365,9 +388,14 @@ pub async fn set_bucket_grant(
                 .into_iter()
                 .filter(|other| Some(*other) != level)
             {
-                identities
-                    .change(&|view| delete_if_unused(view, by, tenant, bucket, level))
-                    .await?;
+                let name = level.policy_name(bucket);
+                let plan = |view: &IdentityView<'_>| -> Planned<()> {
+                    match may_pass_on(view, by, tenant, &name)? {
+                        Ok(()) => delete_if_unused(view, tenant, &name),
+                        Err(_) => Ok(Ok((IdentityChange::Nothing, ()))),
+                    }
+                };
+                identities.change(&plan).await?;
             }
             return Ok(grant);
         }

@@ -14,6 +14,7 @@ use minikv_model::auth::principal::DEFAULT_TENANT;
 use minikv_model::config::users::{DEMO_TENANT, is_word};
 
 use super::access_keys::protect_login;
+use super::bucket_grants::delete_unused_grants;
 use super::change::{
     ChangeError, Planned, StatusChange, UserRef, bad_name, check_new_name, managed_user,
     may_pass_on, only_own_tenant, tenant, without_duplicates,
@@ -63,10 +64,11 @@ impl Identities {
     }
 
     pub async fn delete_tenant(&self, by: Rights<'_>, name: &str) -> Result<(), ChangeError> {
+        if !by.all_tenants {
+            return Err(only_own_tenant());
+        }
+        delete_unused_grants(self, by, name).await?;
         let plan = |view: &IdentityView<'_>| -> Planned<TenantId> {
-            if !by.all_tenants {
-                return Ok(Err(only_own_tenant()));
-            }
             let tenant = settled!(tenant(view, by, Some(name))?);
             if tenant.id == DEFAULT_TENANT || name == DEMO_TENANT {
                 refuse!(InUse, "the tenant {name} is built in and cannot be deleted");
