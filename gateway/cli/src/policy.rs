@@ -33,7 +33,7 @@ pub struct PolicyArgs {
 enum PolicyCommand {
     /// Create or replace a policy in the AWS JSON format
     #[command(
-        after_help = "Examples:\n  minikv policy put only-photos only-photos.json\n  # Start from a built-in policy\n  minikv policy get readonly | minikv policy put mine -\n\nA policy created with the root key and without --tenant is available to all tenants."
+        after_help = "Examples:\n  minikv policy put only-photos only-photos.json\n  # Start from a built-in policy\n  minikv policy get readonly | minikv policy put mine -\n\nA policy created with the root key and without --tenant is available to all tenants, whose administrators can read it."
     )]
     Put {
         /// Policy name: 1 to 128 letters, digits or any of `-_.@+`
@@ -158,6 +158,12 @@ pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
             let done: Value = place
                 .read(call.content(CallBody::Bytes(text), None))
                 .await?;
+            if let Some(warning) = done["warning"].as_str().filter(|_| !output.json) {
+                output.hint(
+                    warning,
+                    "for one tenant, delete the policy and put it with --tenant NAME",
+                );
+            }
             output.answer(|| format!("put policy {name}"), || done)
         }
         PolicyCommand::Get(PolicyNameArgs { name, place }) => {

@@ -16,7 +16,7 @@ use minikv_service::declared::{DeclaredBucket, DeclaredState, file};
 use minikv_service::ops::OpContext;
 use minikv_service::ops::apply::{ApplyOptions, apply_state};
 use minikv_service::tenancy::audit::Audit;
-use minikv_service::tenancy::identity::change::ChangeError;
+use minikv_service::tenancy::identity::change::{ChangeError, SHARED_POLICY_WARNING};
 
 use crate::bucket_directories::BucketDirectories;
 
@@ -143,6 +143,9 @@ impl StartupState {
                 created = change.created,
                 "applied a declared item"
             );
+            if change.is_shared_policy() {
+                tracing::warn!(policy = change.name, "{SHARED_POLICY_WARNING}");
+            }
         }
         Ok(())
     }

@@ -24,7 +24,9 @@ use minikv_model::auth::caller::Transport;
 use minikv_model::auth::policy::Dialect;
 use minikv_service::tenancy::identity::Identities;
 use minikv_service::tenancy::identity::access_keys::{CreatedKey, KeyChange, KeyScope, NewKey};
-use minikv_service::tenancy::identity::change::{ChangeError, StatusChange, UserRef};
+use minikv_service::tenancy::identity::change::{
+    ChangeError, SHARED_POLICY_WARNING, StatusChange, UserRef,
+};
 use minikv_service::tenancy::identity::groups::GroupRef;
 use minikv_service::tenancy::identity::list::{
     KeyLine, ListHint, ListQuery, PolicyDocument, PolicyLine, TenantLine, UserLine,
@@ -260,6 +262,9 @@ pub struct Done {
     group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     provider: Option<String>,
+    /// A consequence that the caller may not expect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
 }
 
 impl Done {
@@ -609,7 +614,12 @@ pub async fn put_policy(
         .directory()
         .put_policy(by.rights(), tenant, &name, &body, of.dialect);
     put.await?;
-    Done::new("put").with_policy(name)
+    let is_shared = tenant.is_none() && by.rights().all_tenants;
+    Done {
+        warning: is_shared.then_some(SHARED_POLICY_WARNING),
+        ..Done::new("put")
+    }
+    .with_policy(name)
 }
 
 pub async fn delete_policy(

@@ -179,7 +179,11 @@ pub async fn put(
         }
         path = path.and("dialect", &dialect.to_string());
     }
-    admin.ask(Method::PUT, &path, text).await?;
+    let done = admin.ask(Method::PUT, &path, text).await?;
+    // MinIO's API has no place for a warning.
+    if let Some(warning) = done["warning"].as_str() {
+        tracing::warn!(policy = name, "{warning}");
+    }
     Ok(AdminReply::Nothing(StatusCode::OK))
 }
 

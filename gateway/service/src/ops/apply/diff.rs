@@ -56,6 +56,12 @@ fn without_nulls(value: Value) -> Value {
 }
 
 impl AppliedChange {
+    /// Whether it writes a policy for all tenants.
+    #[doc(hidden)]
+    pub fn is_shared_policy(&self) -> bool {
+        self.kind == ItemKind::Policy && self.tenant.is_none()
+    }
+
     pub fn new(kind: ItemKind, name: &str, tenant: Option<&str>) -> AppliedChange {
         AppliedChange {
             kind,

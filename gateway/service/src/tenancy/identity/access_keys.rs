@@ -8,6 +8,7 @@ use minikv_base::env::random;
 use minikv_cluster::kv::{GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, KvError};
 use minikv_model::auth::external_name;
 use minikv_model::auth::policy::Dialect;
+use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::config::users::is_access_key;
 use secrecy::{ExposeSecret, SecretString};
 
@@ -222,7 +223,27 @@ impl Identities {
             };
             Ok(Ok((change, ())))
         };
-        self.change(&plan).await
+        let changed = self.change(&plan).await;
+        changed.map_err(|error| self.explain_missing(by, access_key, error))
+    }
+
+    /// The server's configuration defines keys that the directory lacks.
+    fn explain_missing(&self, by: Rights<'_>, access_key: &str, error: ChangeError) -> ChangeError {
+        let is_configured = matches!(error, ChangeError::NotFound(_))
+            && by.all_tenants
+            && self.keys.is_fixed(access_key);
+        let Some(key) = self.keys.get(access_key).filter(|_| is_configured) else {
+            return error;
+        };
+        ChangeError::InUse(if key.principal().role == PrincipalRole::Root {
+            format!(
+                "{access_key} is the root key, which only the server's configuration can change; to replace it, set root-access-key and root-secret-key on every server, and restart them"
+            )
+        } else {
+            format!(
+                "{access_key} is defined in the config file; change its [[users]] block, and reload the server"
+            )
+        })
     }
 
     /// Replaces a key's secret. The old secret is rejected from then on.
@@ -311,7 +332,8 @@ impl Identities {
             let change = IdentityChange::Put(rows::access_key(access_key), rows::encode(&key));
             Ok(Ok((change, ())))
         };
-        self.change(&plan).await
+        let changed = self.change(&plan).await;
+        changed.map_err(|error| self.explain_missing(by, access_key, error))
     }
 
     async fn check_labels(

@@ -27,6 +27,9 @@ use super::rows::{self, ALL_TENANTS};
 use super::{Identities, PolicyText, policy_text};
 use crate::tenancy::tenant::is_system;
 
+/// Shown whenever a policy for all tenants is written.
+pub const SHARED_POLICY_WARNING: &str = "a policy without a tenant can be read and attached by the administrators of every tenant, who see the bucket names in it";
+
 /// Why nothing was changed. The message says what to do.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ChangeError {
