@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use crate::ops::{OpContext, OpError, quotas};
 use crate::store::{KvError, TenantId};
 use crate::tenancy::rates::{RateChange, Rates};
-use crate::tenancy::tenant::{find_tenant, is_system};
+use crate::tenancy::tenant::find_tenant;
 
 /// How soon a change takes effect on other servers.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
