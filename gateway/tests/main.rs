@@ -31,6 +31,7 @@ mod first_five_minutes;
 mod fuzz;
 mod groups;
 mod grpc;
+mod hosting_commands;
 mod identity;
 mod import;
 mod import_iam;

@@ -101,12 +101,34 @@ pub fn own_name(name: &str) -> &str {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::sync::Arc;
+
     use minikv_base::ids::TenantId;
+    use minikv_model::auth::policy::builtin;
+    use minikv_model::auth::session::Session;
 
     use super::*;
 
     fn user(tenant: u64, own_names: Option<&str>) -> Principal {
         Principal::user("AK", TenantId(tenant), "id").with_own_names(own_names)
+    }
+
+    #[test]
+    fn root_session_with_a_policy_cannot_name_a_tenant() {
+        let session = |policies| {
+            Principal::root("AK").in_session(Arc::new(Session {
+                access_key: "SESSION".into(),
+                issued: 0,
+                expires: 1,
+                role: None,
+                policies,
+                of_console: false,
+            }))
+        };
+        assert!(may_name_tenants(&session(Vec::new())));
+        let restricted = session(vec![builtin::find("readonly").unwrap().policy.clone()]);
+        assert!(!may_name_tenants(&restricted));
+        assert_eq!(directory_name(&restricted, "acme/backups"), None);
     }
 
     /// Two tenants can each have `backups`, and no other tenant can name either bucket.
