@@ -1,11 +1,12 @@
-//! `cp`, `rm`, `stat`, `share`, `whoami` and profiles, against a real server.
+//! Commands for objects, their arguments and messages, `env`, `whoami` and profiles, against a real server.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
 
 use crate::groups::{cli, put_policy, rejected};
 use crate::process::signed::Key;
-use crate::process::{Server, http, minikv, run_examples, text};
+use crate::process::{Server, http, minikv, run, run_examples, text};
 
 #[test]
 fn folder_is_uploaded_copied_downloaded_and_deleted() {
@@ -374,4 +375,47 @@ fn apply_reads_every_format_and_encoding_from_standard_input() {
             assert!(text(&done.stdout).contains("1 to create"), "{done:?}");
         }
     }
+}
+
+/// Standard error of a command that must succeed.
+#[track_caller]
+fn notes_of(dir: &Path, line: &str) -> String {
+    let done = run(dir, &line.split(' ').collect::<Vec<_>>());
+    assert!(done.status.success(), "{line}: {done:?}");
+    text(&done.stderr)
+}
+
+#[test]
+fn units_are_accepted_and_megabits_are_not_silently_read_as_megabytes() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let declare = |rate: &str| {
+        let limits = format!("rate-limits = {{ bytes-per-second = \"{rate}\" }}");
+        let state = format!("[[tenants]]\nname = \"acme\"\n{limits}");
+        fs::write(dir.join("state.toml"), state).unwrap();
+    };
+    declare("100Mb/s");
+    let _server = Server::spawn(dir, &["--apply", "state.toml"], &[]).unwrap();
+    let log = fs::read_to_string(dir.join("server.log")).unwrap();
+    assert!(log.contains("write 100Mbit/s"), "{log}");
+    for (rate, shown, warns) in [
+        ("100Mbit/s", "11.9 MiB/s", false),
+        ("100Mb/s", "95.4 MiB/s", true),
+        ("100MB/s", "95.4 MiB/s", false),
+    ] {
+        declare(rate);
+        let set = format!("quota set acme --bandwidth {rate}");
+        for line in [set.as_str(), "apply state.toml"] {
+            cli(dir, "quota set acme --bandwidth 1MB/s");
+            let notes = notes_of(dir, line);
+            assert_eq!(notes.contains("write 100Mbit/s"), warns, "{line}: {notes}");
+            assert!(cli(dir, "quota get acme").contains(shown), "{line}");
+        }
+    }
+    assert!(notes_of(dir, "backup vault --bandwidth 1Gb/s").contains("write 1Gbit/s"));
+
+    cli(dir, "user create app");
+    cli(dir, "access-key create --user app --expires 1y");
+    cli(dir, "put demo/a /dev/null --ttl 30min");
+    assert!(cli(dir, "quota set acme --bytes 10G").contains("10.0 GiB"));
 }

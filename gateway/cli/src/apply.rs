@@ -50,6 +50,9 @@ pub async fn run(args: ApplyArgs, output: Output) -> Result<(), Failure> {
         .map(|path| {
             let text =
                 value_file::read_text(&path, Syntax::Toml).map_err(|failure| failure.what)?;
+            for warning in file::warnings(&text) {
+                output.warning(&warning);
+            }
             file::from_text(&text, value_file::name(&path), &environment)
         })
         .transpose();

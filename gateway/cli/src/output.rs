@@ -62,6 +62,15 @@ impl Output {
         }
     }
 
+    /// Points out a likely mistake on standard error. Under `--json`, it is a hint without a command.
+    pub(crate) fn warning(&self, what: &str) {
+        if self.json {
+            note(serde_json::json!({ "hint": { "message": what, "instead": null } }));
+        } else {
+            note(format!("warning: {what}"));
+        }
+    }
+
     /// Shows the progress of work whose size is unknown, if standard error is a terminal.
     pub(crate) fn spinner(&self) -> ProgressBar {
         if self.json {

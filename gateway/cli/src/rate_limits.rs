@@ -5,13 +5,14 @@ use http::Method;
 use minikv_admin::http::rate_limits::{AllRateLimits, TenantRateLimits};
 use minikv_model::auth::canonical::encode;
 use minikv_model::config::Environment;
-use minikv_model::config::size::parse_size;
+use minikv_model::config::size::{ByteRate, parse_rate};
 use minikv_service::tenancy::rates::RateChange;
 
 use super::client::ClientCall;
 use super::cluster::ask;
 use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
+use super::output::Output;
 use super::status::size;
 
 const PATH: &str = "/admin/v1/rate-limits";
@@ -21,23 +22,33 @@ pub struct RateArgs {
     /// Maximum requests per second of a tenant, on each server; 0 removes the limit
     #[arg(long, value_name = "NUMBER", conflicts_with = "bucket")]
     requests_per_second: Option<u32>,
-    /// Maximum upload and download rate of a tenant, on each server, such as 100MB/s; 0 removes the limit
-    #[arg(long, value_name = "SIZE", value_parser = parse_rate, conflicts_with = "bucket")]
-    bandwidth: Option<u64>,
+    /// Maximum upload and download rate of a tenant, on each server, such as 100MB/s or 1Gbit/s; 0 removes the limit
+    #[arg(long, value_name = "RATE", value_parser = parse_rate, conflicts_with = "bucket")]
+    bandwidth: Option<ByteRate>,
 }
 
-pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
-    parse_size(text.strip_suffix("/s").unwrap_or(text)).map_err(|error| error.to_string())
+fn warn_about_unit(rate: Option<&ByteRate>, output: Output) {
+    if let Some(warning) = rate.and_then(|rate| rate.warning.as_deref()) {
+        output.warning(warning);
+    }
 }
 
 /// The bytes per second that `--bandwidth` or its variable allows a transfer. 0 means no limit.
-pub(crate) fn transfer_limit(flag: Option<u64>, environment: &Environment) -> Result<u64, Failure> {
+pub(crate) fn transfer_limit(
+    flag: Option<&ByteRate>,
+    environment: &Environment,
+    output: Output,
+) -> Result<u64, Failure> {
     const VARIABLE: &str = "MINIKV_BANDWIDTH";
     let rate = match (flag, environment.get(VARIABLE)) {
-        (None, Some(text)) => parse_rate(text)
-            .map_err(|why| Failure::new(Exit::Usage, format!("{VARIABLE}: {why}")))?,
-        _ => flag.unwrap_or(0),
+        (None, Some(text)) => Some(
+            parse_rate(text)
+                .map_err(|why| Failure::new(Exit::Usage, format!("{VARIABLE}: {why}")))?,
+        ),
+        _ => flag.cloned(),
     };
+    warn_about_unit(rate.as_ref(), output);
+    let rate = rate.map_or(0, |rate| rate.bytes_per_second);
     let change = RateChange {
         requests_per_second: None,
         bytes_per_second: Some(rate),
@@ -53,12 +64,19 @@ impl RateArgs {
     pub fn removing(requests_per_second: bool, bandwidth: bool) -> RateArgs {
         RateArgs {
             requests_per_second: requests_per_second.then_some(0),
-            bandwidth: bandwidth.then_some(0),
+            bandwidth: bandwidth.then_some(ByteRate {
+                bytes_per_second: 0,
+                warning: None,
+            }),
         }
     }
 
     pub fn is_empty(&self) -> bool {
         self.requests_per_second.is_none() && self.bandwidth.is_none()
+    }
+
+    pub fn warn_about_unit(&self, output: Output) {
+        warn_about_unit(self.bandwidth.as_ref(), output);
     }
 
     pub async fn set(
@@ -69,9 +87,10 @@ impl RateArgs {
         let path = format!("{PATH}/{}", encode(tenant, false));
         let mut call = ClientCall::new(Method::PUT).path(&path);
         let requests = self.requests_per_second.map(u64::from);
+        let bytes = self.bandwidth.as_ref().map(|rate| rate.bytes_per_second);
         for (name, value) in [
             ("requests_per_second", requests),
-            ("bytes_per_second", self.bandwidth),
+            ("bytes_per_second", bytes),
         ] {
             if let Some(value) = value {
                 call = call.query(name, &value.to_string());

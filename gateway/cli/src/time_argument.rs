@@ -23,11 +23,8 @@ fn parse_at(text: &str, now_ms: u64) -> Option<u64> {
 
 /// `1h30m`, `40 s`, `5 min ago`, `3 days`.
 fn duration_ms(text: &str) -> Option<u64> {
-    let mut text = text.strip_suffix(" ago").unwrap_or(text).to_owned();
-    for (long, short) in [(" s", "s"), (" min", "m"), (" h", "h"), (" days", "d")] {
-        text = text.replace(long, short);
-    }
-    span::parse(&text)?.as_millis().try_into().ok()
+    let text = text.strip_suffix(" ago").unwrap_or(text);
+    span::parse(text)?.as_millis().try_into().ok()
 }
 
 /// `20261224T100000Z`. The name of a backup adds a dash, the milliseconds and five more characters.
@@ -132,7 +129,7 @@ mod tests {
     fn ambiguous_times_are_rejected() {
         for text in [
             "",
-            "5y",
+            "5M",
             "1 2h",
             "2015-10-2ü",
             "2015-10-21-05:00",

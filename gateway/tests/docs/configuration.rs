@@ -19,6 +19,9 @@ Settings come from three sources, listed in order of precedence. If no source se
 If a key is unknown or a value is invalid, the server exits at startup with code 78.
 So does a server with a weak root secret on a reachable address, unless [`allow-weak-root-secret`](../guides/from-minio.md#weak-root-secrets) is set.
 
+A number whose key ends in a unit also accepts a [size, duration or rate](../guides/cli-guide.md#sizes-durations-and-rates), such as
+`MINIKV_LIMITS_MEMORY_MIB=512MiB` or `audit-days = \"1y\"`. Sizes are rounded down to the key's unit, and durations must be a multiple of it.
+
 In a path, a leading `~` or `$HOME` means the home directory. If the literal path (`./~/minikv`) already holds data, the server
 keeps using it and logs a warning.
 

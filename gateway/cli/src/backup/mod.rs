@@ -44,6 +44,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::BinaryBytes;
 use minikv_model::config::Environment;
+use minikv_model::config::size::{ByteRate, parse_rate};
 
 pub(crate) use self::bucket::BackupBucketArgs;
 use self::destination::{BackupDestination, BackupStorage};
@@ -87,8 +88,8 @@ pub struct BackupArgs {
     #[arg(long, value_name = "DURATION", value_parser = seconds, default_value = "7d", requires = "every", conflicts_with_all = ["list", "verify", "forget"])]
     verify_every: u64,
     /// Maximum transfer rate, such as 2MB/s; 0 means no limit [env: MINIKV_BANDWIDTH]
-    #[arg(long, value_name = "RATE", value_parser = super::rate_limits::parse_rate)]
-    bandwidth: Option<u64>,
+    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    bandwidth: Option<ByteRate>,
     /// Make the server stop monitoring this destination; no backup is deleted
     #[arg(long, conflicts_with_all = ["list", "verify", "name", "every", "keep", "full"])]
     forget: bool,
@@ -136,7 +137,11 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
         return list(&place, output).await;
     }
     let mut job = BackupJob::new(&args, &place, output);
-    job.limit_bandwidth(transfer_limit(args.bandwidth, &Environment::of_process())?);
+    job.limit_bandwidth(transfer_limit(
+        args.bandwidth.as_ref(),
+        &Environment::of_process(),
+        output,
+    )?);
     if args.verify {
         let backup = job.backup_to_verify().await?;
         place.warn_about_key_copies(output).await?;

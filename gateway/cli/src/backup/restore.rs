@@ -13,6 +13,7 @@ use futures::{StreamExt, TryStreamExt};
 use indicatif::BinaryBytes;
 use minikv_admin::http::backups::BackedUpStore;
 use minikv_model::config::Environment;
+use minikv_model::config::size::{ByteRate, parse_rate};
 use minikv_model::config::sources;
 use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_model::object::etag::unhex;
@@ -80,8 +81,8 @@ pub struct RestoreArgs {
     #[arg(long, help_heading = "Standby", conflicts_with_all = ["place", "promote", "forget"])]
     once: bool,
     /// With --follow, the maximum download rate, such as 2MB/s; 0 removes the limit [env: MINIKV_BANDWIDTH]
-    #[arg(long, help_heading = "Standby", value_name = "RATE", value_parser = rate_limits::parse_rate, conflicts_with_all = ["place", "promote", "forget"])]
-    bandwidth: Option<u64>,
+    #[arg(long, help_heading = "Standby", value_name = "RATE", value_parser = parse_rate, conflicts_with_all = ["place", "promote", "forget"])]
+    bandwidth: Option<ByteRate>,
     /// Turn the standby into a store; fails while the primary responds at its last address, or at --http-endpoint
     #[arg(long, help_heading = "Standby", conflicts_with_all = ["endpoint", "profile"])]
     promote: bool,
@@ -132,7 +133,11 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
         from_backup(&args, place, dir, output).await
     } else if let Some(address) = &args.follow {
         let primary = ServerConnection::primary(address, target)?;
-        let limit = rate_limits::transfer_limit(args.bandwidth, &Environment::of_process())?;
+        let limit = rate_limits::transfer_limit(
+            args.bandwidth.as_ref(),
+            &Environment::of_process(),
+            output,
+        )?;
         standby::follow::run(&primary, &dir, args.name, args.once, limit, output).await
     } else if let Some(name) = &args.forget {
         standby::forget(target, name, output).await

@@ -1,27 +1,58 @@
-//! Parses sizes such as `500GB` and `10TiB`.
+//! Parses sizes such as `500GB`, `10TiB` and `10G`, and rates such as `2MB/s` and `100Mbit/s`.
+//!
+//! Always true: `GB` is decimal, `GiB` and `G` are binary, and case does not change a value.
 
-const UNITS: [(&str, u64); 11] = [
-    ("kib", 1 << 10),
-    ("mib", 1 << 20),
-    ("gib", 1 << 30),
-    ("tib", 1 << 40),
-    ("pib", 1 << 50),
-    ("kb", 1_000),
-    ("mb", 1_000_000),
-    ("gb", 1_000_000_000),
-    ("tb", 1_000_000_000_000),
-    ("pb", 1_000_000_000_000_000),
-    ("b", 1),
-];
+/// A transfer rate.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ByteRate {
+    pub bytes_per_second: u64,
+    /// Set for a unit such as `Mb/s`, which is read as bytes but usually means bits.
+    pub warning: Option<String>,
+}
 
 pub fn parse_size(text: &str) -> Result<u64, String> {
-    let lower = text.trim().to_lowercase();
-    let unit = UNITS.iter().find(|(unit, _)| lower.ends_with(unit));
-    let (unit, factor) = unit.copied().unwrap_or(("", 1));
-    let number = lower.strip_suffix(unit).unwrap_or(&lower).trim_end();
-    multiply(number, factor).ok_or_else(|| {
+    bytes(text).ok_or_else(|| {
         "expected a number of bytes, or a number with a unit, such as 500GB or 1.5TiB".to_owned()
     })
+}
+
+/// The `/s` is optional.
+pub fn parse_rate(text: &str) -> Result<ByteRate, String> {
+    let text = text.trim();
+    let size = text.strip_suffix("/s").unwrap_or(text).trim_end();
+    let lower = size.to_lowercase();
+    let in_bits = lower.strip_suffix("bit").or(size.strip_suffix("bps"));
+    let bytes_per_second = match in_bits {
+        // Rounding down could give 0, which means no limit.
+        Some(amount) => bytes(&format!("{amount}b")).map(|bits| bits.div_ceil(8)),
+        None => bytes(size),
+    };
+    Ok(ByteRate {
+        bytes_per_second: bytes_per_second
+            .ok_or("expected bytes per second, or a rate such as 2MB/s or 100Mbit/s")?,
+        warning: size.strip_suffix('b').map(|amount| {
+            format!("{text} is read as {amount}B/s, in bytes; for bits, write {amount}bit/s")
+        }),
+    })
+}
+
+fn bytes(text: &str) -> Option<u64> {
+    let lower = text.trim().to_lowercase();
+    let number = lower.trim_end_matches(char::is_alphabetic);
+    multiply(number.trim_end(), bytes_per_unit(&lower[number.len()..])?)
+}
+
+fn bytes_per_unit(unit: &str) -> Option<u64> {
+    if matches!(unit, "" | "b") {
+        return Some(1);
+    }
+    let (prefix, rest) = unit.split_at_checked(1)?;
+    let base: u64 = match rest {
+        "b" => 1_000,
+        "" | "i" | "ib" => 1_024,
+        _ => return None,
+    };
+    Some(base.pow("kmgtp".find(prefix)? as u32 + 1))
 }
 
 /// Exact, except that a fraction of a byte is dropped.
@@ -41,7 +72,7 @@ fn multiply(number: &str, factor: u64) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::parse_size;
+    use super::*;
 
     #[test]
     fn sizes_accept_decimal_and_binary_units() {
@@ -54,6 +85,9 @@ mod tests {
             ("7b", 7),
             ("1.5TB", 1_500_000_000_000),
             ("0.1KiB", 102),
+            ("10G", 10 << 30),
+            ("512Mi", 512 << 20),
+            ("2mb", 2_000_000),
         ] {
             assert_eq!(parse_size(text).unwrap(), bytes, "{text}");
         }
@@ -65,10 +99,34 @@ mod tests {
             "1.2.3GB",
             ".GB",
             "-1",
-            "10T",
+            "10X",
+            "10ü",
+            "10Mbit",
             "99999999PiB",
         ] {
             assert!(parse_size(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn rate_is_in_bits_only_if_it_says_so() {
+        for (text, bytes, warns) in [
+            ("0", 0, false),
+            ("100MB/s", 100_000_000, false),
+            ("2MiB", 2 << 20, false),
+            ("100Mb/s", 100_000_000, true),
+            ("1gb", 1_000_000_000, true),
+            ("100Mbit/s", 12_500_000, false),
+            ("1.5 Gbit", 187_500_000, false),
+            ("100Mbps", 12_500_000, false),
+            ("1bit/s", 1, false),
+        ] {
+            let rate = parse_rate(text).unwrap();
+            assert_eq!(rate.bytes_per_second, bytes, "{text}");
+            assert_eq!(rate.warning.is_some(), warns, "{text}");
+        }
+        for text in ["", "/s", "bit/s", "100MBps", "100MB/h"] {
+            assert!(parse_rate(text).is_err(), "{text}");
         }
     }
 }

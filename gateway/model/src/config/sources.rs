@@ -21,12 +21,14 @@ use super::error::ConfigError;
 use super::kms::{self, KmsSettings};
 use super::nearest::nearest;
 use super::settings::{SECTIONS, Setting, settings};
+use super::size::{parse_rate, parse_size};
 use super::telemetry;
 use super::values::SettingValues;
 use super::{
     Config, LoadedConfig, ServerRole, ServerSettings, check, home, kubernetes, minio, role,
     text_file, users,
 };
+use crate::object::span;
 use crate::object::text::Syntax;
 
 const ACCEPT_DATA_LOSS: &str = "MINIKV_ACCEPT_DATA_LOSS";
@@ -88,7 +90,11 @@ pub fn load(
         environment,
         &mut warnings,
     )?);
-    let mut stronger = from_variables(environment, |setting| !setting.is_list_of_tables())?;
+    let mut stronger = from_variables(
+        environment,
+        |setting| !setting.is_list_of_tables(),
+        &mut warnings,
+    )?;
     stronger.extend(from_flags(given, environment, &mut warnings)?);
 
     let keys = |layer: &Layer| layer.iter().map(|(setting, ..)| setting.path).collect();
@@ -100,7 +106,7 @@ pub fn load(
     warnings.extend(minio.warnings);
     for (path, text, origin) in minio.settings {
         if let Some(setting) = found(path) {
-            let value = typed(setting, &text, &origin)?;
+            let value = typed(setting, &text, &origin, &mut warnings)?;
             layers.push((setting, value, origin));
         }
     }
@@ -167,7 +173,7 @@ pub fn kms_settings(
     let is_of_vault = |setting: &Setting| setting.path.starts_with(kms::VAULT_KEY_PREFIX);
     let mut layers = from_named_file(config_file, environment, &mut Vec::new())?;
     layers.retain(|(setting, ..)| is_of_vault(setting));
-    layers.extend(from_variables(environment, is_of_vault)?);
+    layers.extend(from_variables(environment, is_of_vault, &mut Vec::new())?);
     let (_, added, origins) = merge(layers)?;
     KmsSettings::read(&added, &origins, environment, keyring)
 }
@@ -248,7 +254,7 @@ fn from_flags(
     for (path, text) in flags {
         if let Some(setting) = found(path) {
             let origin = SettingOrigin::Flag(path.to_owned());
-            let value = typed(setting, &text, &origin)?;
+            let value = typed(setting, &text, &origin, warnings)?;
             layer.push((setting, value, origin));
         }
     }
@@ -294,17 +300,15 @@ fn from_named_file(
     warnings: &mut Vec<String>,
 ) -> Result<Layer, ConfigError> {
     match flag.or(environment.get("MINIKV_CONFIG").map(Path::new)) {
-        Some(path) => from_file(&home::expand_setting(
-            "config",
-            path,
-            environment,
-            warnings,
-        )?),
+        Some(path) => {
+            let path = home::expand_setting("config", path, environment, warnings)?;
+            from_file(&path, warnings)
+        }
         None => Ok(Layer::new()),
     }
 }
 
-fn from_file(path: &Path) -> Result<Vec<(&'static Setting, Value, SettingOrigin)>, ConfigError> {
+fn from_file(path: &Path, warnings: &mut Vec<String>) -> Result<Layer, ConfigError> {
     let text = text_file::read(path, Syntax::Toml).map_err(|cause| ConfigError::Unreadable {
         path: path.to_owned(),
         cause,
@@ -323,7 +327,7 @@ fn from_file(path: &Path) -> Result<Vec<(&'static Setting, Value, SettingOrigin)
         let origin = SettingOrigin::File(path.to_owned(), line_of(&text, &key));
         match found(&key) {
             Some(setting) => {
-                let value = meant(setting, value, &origin)?;
+                let value = meant(setting, value, &origin, warnings)?;
                 layer.push((setting, value, origin));
             }
             None if key == "accept-data-loss" => {
@@ -387,11 +391,12 @@ fn line_of(text: &str, path: &str) -> Option<usize> {
 fn from_variables(
     environment: &Environment,
     is_wanted: impl Fn(&Setting) -> bool,
+    warnings: &mut Vec<String>,
 ) -> Result<Layer, ConfigError> {
     let mut layer = Layer::new();
     for setting in settings().iter().filter(|setting| is_wanted(setting)) {
         if let Some((text, origin)) = from_environment(setting, environment)? {
-            let value = typed(setting, &text, &origin)?;
+            let value = typed(setting, &text, &origin, warnings)?;
             layer.push((setting, value, origin));
         }
     }
@@ -417,10 +422,15 @@ fn from_environment(
 }
 
 /// Converts a value from the file to the setting's type: `"2000"` is accepted for a number.
-fn meant(setting: &Setting, value: Value, origin: &SettingOrigin) -> Result<Value, ConfigError> {
+fn meant(
+    setting: &Setting,
+    value: Value,
+    origin: &SettingOrigin,
+    warnings: &mut Vec<String>,
+) -> Result<Value, ConfigError> {
     match (value, &setting.default) {
         (value, _) if setting.is_list_of_tables() => Ok(value),
-        (Value::String(text), _) => typed(setting, &text, origin),
+        (Value::String(text), _) => typed(setting, &text, origin, warnings),
         // Reject the value instead of converting it to a string. Parsing has already lost the
         // original spelling of `0x1f` or `1_000`, and the value might be a secret.
         (
@@ -437,7 +447,12 @@ fn meant(setting: &Setting, value: Value, origin: &SettingOrigin) -> Result<Valu
 }
 
 /// Turns the text of a variable or flag into the TOML type of the setting.
-fn typed(setting: &Setting, text: &str, origin: &SettingOrigin) -> Result<Value, ConfigError> {
+fn typed(
+    setting: &Setting,
+    text: &str,
+    origin: &SettingOrigin,
+    warnings: &mut Vec<String>,
+) -> Result<Value, ConfigError> {
     let refused = |what: &str| ConfigError::BadValue {
         key: setting.path.to_owned(),
         value: format!("`{text}`"),
@@ -445,11 +460,9 @@ fn typed(setting: &Setting, text: &str, origin: &SettingOrigin) -> Result<Value,
         what: what.to_owned(),
     };
     match &setting.default {
-        Some(Value::Integer(_)) => text
-            .trim()
-            .parse()
+        Some(Value::Integer(_)) => number(setting.path, text.trim(), warnings)
             .map(Value::Integer)
-            .map_err(|_| refused("it must be a whole number")),
+            .map_err(|why| refused(&why)),
         Some(Value::Boolean(_)) => boolean(text)
             .map(Value::Boolean)
             .ok_or_else(|| refused("it must be true or false")),
@@ -464,6 +477,42 @@ fn typed(setting: &Setting, text: &str, origin: &SettingOrigin) -> Result<Value,
         }
         _ => Ok(Value::String(text.to_owned())),
     }
+}
+
+/// Parses a number. If the key ends in a unit, the text may have a unit of its own: `512MiB` for
+/// `memory-mib`, or `30min` for `drain-seconds`.
+fn number(key: &str, text: &str, warnings: &mut Vec<String>) -> Result<i64, String> {
+    if let Ok(number) = text.parse() {
+        return Ok(number);
+    }
+    let duration = |unit: &str, ms_per_unit: u128| {
+        let ms = span::parse(text).map(|span| span.as_millis());
+        ms.filter(|ms| ms.is_multiple_of(ms_per_unit))
+            .map(|ms| (ms / ms_per_unit) as u64)
+            .ok_or_else(|| {
+                format!(
+                    "it must be a whole number of {unit}, or a duration that equals one, such as 2d"
+                )
+            })
+    };
+    let number = match key.rsplit('-').next() {
+        Some("ms") => duration("milliseconds", 1)?,
+        Some("seconds") => duration("seconds", 1_000)?,
+        Some("days") => duration("days", 86_400_000)?,
+        Some("bytes") => parse_size(text)?,
+        Some("mib") => match parse_size(text)? {
+            // Rounding down would give 0, which selects a default.
+            1..=0xf_ffff => return Err("it must be at least 1MiB".to_owned()),
+            bytes => bytes >> 20,
+        },
+        _ if key.ends_with("-bytes-per-second") => {
+            let rate = parse_rate(text)?;
+            warnings.extend(rate.warning.map(|warning| format!("{key}: {warning}")));
+            rate.bytes_per_second
+        }
+        _ => return Err("it must be a whole number".to_owned()),
+    };
+    i64::try_from(number).map_err(|_| "it is too large".to_owned())
 }
 
 /// Tries the value in an otherwise default config, so that the error can name the setting.

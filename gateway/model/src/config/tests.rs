@@ -524,3 +524,37 @@ fn tls_requires_one_source_with_both_certificate_and_key() {
     assert!(pem.contains("path") && !pem.contains("canary"), "{pem}");
     assert!(loaded("", &[], &[("tls", "auto")]).is_ok());
 }
+
+#[test]
+fn sizes_durations_and_rates_may_have_units() {
+    let file = "[limits]\nslowest-upload-bytes-per-second = \"1kb/s\"\ndrain-seconds = \"30min\"";
+    let variables = [
+        ("MINIKV_LIMITS_MEMORY_MIB", "512MiB"),
+        ("MINIKV_STORE_OVERLAY_MIB", "1GB"),
+        ("MINIKV_STORE_BLOCK_CACHE_MIB", "32"),
+    ];
+    let flags = [
+        ("audit-days", "1y"),
+        ("audit-bytes", "10G"),
+        ("fsync-interval-ms", "1s"),
+    ];
+    let settings = server_settings(file, &variables, &flags).unwrap();
+    let config = &settings.config;
+    assert_eq!(settings.added.memory_mib, 512);
+    assert_eq!(config.store.overlay_mib, 953);
+    assert_eq!(config.store.block_cache_mib, 32);
+    assert_eq!(config.limits.drain_seconds, 1_800);
+    assert_eq!(config.limits.slowest_upload_bytes_per_second, 1_000);
+    assert_eq!((config.audit_days, config.audit_bytes), (365, 10 << 30));
+    assert_eq!(config.fsync_interval_ms, 1_000);
+    assert!(settings.warnings.concat().contains("1kbit/s"));
+
+    for (variable, value, message) in [
+        ("MINIKV_LIMITS_MEMORY_MIB", "512KiB", "at least 1MiB"),
+        ("MINIKV_AUDIT_DAYS", "12h", "whole number of days"),
+        ("MINIKV_LIMITS_CONNECTIONS", "1k", "whole number"),
+    ] {
+        let error = loaded("", &[(variable, value)], &[]).unwrap_err();
+        assert!(error.to_string().contains(message), "{error}");
+    }
+}

@@ -1,31 +1,53 @@
-//! Human-readable durations: `250ms`, `30s`, `5m`, `12h`, `7d`, `2w`, `1h30m`.
+//! Human-readable durations: `250ms`, `30s`, `30min`, `12h`, `3 days`, `2w`, `1y`, `1h30m`.
 
 use std::time::Duration;
 
-/// Milliseconds per unit.
+const DAY_MS: u64 = 86_400_000;
+
+/// Milliseconds per unit. Durations are formatted only in these units, which every release parses.
 const UNITS: [(&str, u64); 6] = [
     ("ms", 1),
     ("s", 1_000),
     ("m", 60_000),
     ("h", 3_600_000),
-    ("d", 86_400_000),
-    ("w", 7 * 86_400_000),
+    ("d", DAY_MS),
+    ("w", 7 * DAY_MS),
 ];
+
+fn ms_per_unit(name: &str) -> Option<u64> {
+    let short = match name {
+        "sec" | "secs" | "second" | "seconds" => "s",
+        "min" | "mins" | "minute" | "minutes" => "m",
+        "hr" | "hrs" | "hour" | "hours" => "h",
+        "day" | "days" => "d",
+        "week" | "weeks" => "w",
+        "y" | "year" | "years" => return Some(365 * DAY_MS),
+        short => short,
+    };
+    let (_, ms) = UNITS.iter().find(|(unit, _)| *unit == short)?;
+    Some(*ms)
+}
 
 /// Returns `None` unless the text consists of whole numbers with units, from larger to smaller.
 pub fn parse(text: &str) -> Option<Duration> {
-    let (mut rest, mut total) = (text, 0_u64);
-    let mut units = UNITS.iter().rev();
+    let (mut rest, mut total, mut previous) = (text, 0_u64, u64::MAX);
     loop {
         let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
         rest = tail.trim_start_matches(|c: char| !c.is_ascii_digit());
-        let name = tail.strip_suffix(rest)?;
-        let (_, ms) = units.find(|(unit, _)| *unit == name)?;
-        total = total.checked_add(number.parse::<u64>().ok()?.checked_mul(*ms)?)?;
+        let name = tail.strip_suffix(rest)?.trim_matches(' ');
+        let ms = ms_per_unit(name).filter(|ms| *ms < previous)?;
+        total = total.checked_add(number.parse::<u64>().ok()?.checked_mul(ms)?)?;
         if rest.is_empty() {
             return Some(Duration::from_millis(total));
         }
+        previous = ms;
     }
+}
+
+/// Like [`parse`], but a number without a unit means seconds.
+pub fn parse_or_seconds(text: &str) -> Option<Duration> {
+    let seconds = text.parse().ok().map(Duration::from_secs);
+    seconds.or_else(|| parse(text))
 }
 
 /// Formats the duration, rounded down, in the largest unit that gives a value of at least two.
@@ -76,6 +98,9 @@ mod tests {
             ("0m", 0),
             ("1h30m", 5_400_000),
             ("1m5ms", 60_005),
+            ("30min", 1_800_000),
+            ("1 hour 30 mins", 5_400_000),
+            ("1y", 31_536_000_000),
         ] {
             assert_eq!(parse(text), Some(Duration::from_millis(ms)), "{text}");
         }
@@ -89,8 +114,9 @@ mod tests {
             "1m2d",
             "1h1h",
             "s",
-            "30 s",
-            "1y",
+            "1m1min",
+            "1M",
+            "1 2h",
             "ü",
             "99999999999999999d",
         ] {

@@ -4,15 +4,35 @@
 
 use std::path::Path;
 
+use minikv_model::config::size::parse_rate;
 use minikv_model::config::{Environment, text_file};
 use minikv_model::object::text::Syntax;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use super::{DeclaredKey, DeclaredState, DeclaredTarget};
 
+/// Logs the file's warnings.
 pub fn read(path: &Path, environment: &Environment) -> Result<DeclaredState, String> {
     let text = text_file::read(path, Syntax::Toml)
         .map_err(|cause| format!("cannot read {}: {cause}", path.display()))?;
+    for warning in warnings(&text) {
+        tracing::warn!("{}: {warning}", path.display());
+    }
     from_text(&text, path, environment)
+}
+
+/// Values that are valid, but probably not what the author meant. `from_text` reports invalid ones.
+pub fn warnings(text: &str) -> Vec<String> {
+    let document: Value = parse(text).unwrap_or_default();
+    let tenants = document["tenants"].as_array().into_iter().flatten();
+    tenants
+        .filter_map(|tenant| {
+            let rate = tenant["rate-limits"]["bytes-per-second"].as_str()?;
+            let warning = parse_rate(rate).ok()?.warning?;
+            Some(format!("tenant {}: {warning}", tenant["name"]))
+        })
+        .collect()
 }
 
 /// `path` names the text in errors, and other files are relative to it.
@@ -21,7 +41,8 @@ pub fn from_text(
     path: &Path,
     environment: &Environment,
 ) -> Result<DeclaredState, String> {
-    let mut state = parse(text).map_err(|why| format!("{}: {why}", path.display()))?;
+    let mut state: DeclaredState =
+        parse(text).map_err(|why| format!("{}: {why}", path.display()))?;
     for key in &mut state.keys {
         read_secret(key, path, environment)
             .map_err(|why| format!("{}: access key {}: {why}", path.display(), key.access_key))?;
@@ -33,7 +54,7 @@ pub fn from_text(
     Ok(state)
 }
 
-fn parse(text: &str) -> Result<DeclaredState, String> {
+fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     if text.trim_start().starts_with('{') {
         return serde_json::from_str(text).map_err(|error| without_value(&error.to_string()));
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minikv_cluster::kv::TenantRates;
-use minikv_model::config::size::parse_size;
+use minikv_model::config::size::{parse_rate, parse_size};
 use minikv_model::config::targets::TargetOptions;
 use minikv_model::object::dates;
 use schemars::JsonSchema;
@@ -58,7 +58,7 @@ impl DeclaredQuota {
 pub struct DeclaredRateLimits {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests_per_second: Option<u32>,
-    #[serde(deserialize_with = "size", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "rate", skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
 }
 
@@ -81,6 +81,20 @@ impl DeclaredRateLimits {
 }
 
 pub(super) fn size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    bytes(from, parse_size)
+}
+
+/// `file::warnings` reports a unit that looks like bits.
+fn rate<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    bytes(from, |text| {
+        parse_rate(text).map(|rate| rate.bytes_per_second)
+    })
+}
+
+fn bytes<'de, D: Deserializer<'de>>(
+    from: D,
+    parse: fn(&str) -> Result<u64, String>,
+) -> Result<Option<u64>, D::Error> {
     #[derive(Deserialize)]
     #[serde(
         untagged,
@@ -92,7 +106,7 @@ pub(super) fn size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D:
     }
     match Size::deserialize(from)? {
         Size::Bytes(bytes) => Ok(bytes),
-        Size::Text(text) => parse_size(&text).map(Some).map_err(Error::custom),
+        Size::Text(text) => parse(&text).map(Some).map_err(Error::custom),
     }
 }
 

@@ -34,7 +34,7 @@ pub fn parse_ttl(text: &str) -> Result<Option<Duration>, KvCallError> {
         Some(ttl) => Ok(Some(ttl)),
         None => {
             let what = format!(
-                "`{}` is not a valid time to live: use a whole number with ms, s, m, h, d or w, or `never`",
+                "`{}` is not a valid time to live: use a whole number with ms, s, m, h, d, w or y, or `never`",
                 text.escape_debug()
             );
             Err(KvCallError::invalid(what).fix("ttl=30s"))

@@ -11,6 +11,7 @@ use std::time::Duration;
 use http::StatusCode;
 use minikv_base::env::{clock, random};
 use minikv_model::config::Environment;
+use minikv_model::object::span;
 
 const ATTEMPTS: &str = "MINIKV_OUTBOUND_ATTEMPTS";
 const TIMEOUT: &str = "MINIKV_OUTBOUND_TIMEOUT_SECONDS";
@@ -81,17 +82,20 @@ impl RetryPolicy {
 
     /// For import, backup and replication.
     pub fn for_transfers(environment: &Environment) -> Result<RetryPolicy, String> {
-        let number = |name: &str, default: u32| match environment.get(name) {
+        type Parser = fn(&str) -> Option<u32>;
+        let number = |name: &str, default: u32, parse: Parser| match environment.get(name) {
             None => Ok(default),
             Some(text) => {
-                let number = text.parse().ok().filter(|n| (1..=3_600).contains(n));
+                let number = parse(text).filter(|n| (1..=3_600).contains(n));
                 number
                     .ok_or_else(|| format!("{name} must be a number from 1 to 3600, not `{text}`"))
             }
         };
         Ok(RetryPolicy::transfers(
-            number(ATTEMPTS, DEFAULT_ATTEMPTS)?,
-            number(TIMEOUT, DEFAULT_TIMEOUT_SECONDS)?,
+            number(ATTEMPTS, DEFAULT_ATTEMPTS, |text| text.parse().ok())?,
+            number(TIMEOUT, DEFAULT_TIMEOUT_SECONDS, |text| {
+                u32::try_from(span::parse_or_seconds(text)?.as_secs()).ok()
+            })?,
         ))
     }
 
