@@ -419,3 +419,20 @@ fn units_are_accepted_and_megabits_are_not_silently_read_as_megabytes() {
     cli(dir, "put demo/a /dev/null --ttl 30min");
     assert!(cli(dir, "quota set acme --bytes 10G").contains("10.0 GiB"));
 }
+
+#[test]
+fn clients_are_configured_with_the_public_url() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    // Nothing listens there.
+    let public = "https://localhost:1";
+    let server = Server::spawn(dir, &["--s3-url", public], &[]).unwrap();
+    let direct = format!("http://{}", server.s3);
+    for command in ["env", "client-config rclone", "client-config mc"] {
+        assert!(cli(dir, command).contains(public), "{command}");
+        let chosen = cli(dir, &format!("{command} --endpoint {direct}"));
+        assert!(chosen.contains(&direct) && !chosen.contains(public));
+    }
+    let script = "```sh\neval \"$(minikv env)\"\necho $AWS_ENDPOINT_URL_S3\nminikv ls demo/";
+    assert_eq!(run_examples(dir, script).trim(), public);
+}

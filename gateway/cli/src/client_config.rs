@@ -22,12 +22,15 @@ pub struct ClientConfigArgs {
 }
 
 pub async fn run(args: &ClientConfigArgs, output: Output) -> Result<(), Failure> {
-    let target = ServerConnection::find(
+    let mut target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::DataDirectory,
     )?;
     same_store::confirm_s3(&target).await?;
+    if let Some(public) = target.public_s3(&args.target)? {
+        target.s3 = public;
+    }
     let keys = target.keys()?;
     let endpoint = target.s3.to_string();
     let text = snippet(

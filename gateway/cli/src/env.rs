@@ -35,6 +35,12 @@ pub async fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
     )?;
     same_store::confirm_s3(&target).await?;
     let mut variables = variables(&target)?;
+    if let Some(public) = target.public_s3(&args.target)? {
+        variables.retain(|(name, _)| !["AWS_ENDPOINT_URL_S3", "MINIKV_ENDPOINT"].contains(name));
+        variables.insert(0, ("AWS_ENDPOINT_URL_S3", public.to_string()));
+        // minikv's own commands must keep working while a proxy is down or out of reach.
+        variables.push(("MINIKV_ENDPOINT", target.s3.to_string()));
+    }
     // Later commands check that these variables name one store.
     let http = if target.misses_http {
         String::new()

@@ -95,7 +95,8 @@ minikv {} ready in {} ms
         let alias = match self.secret_key.filter(|_| self.ca_cert.is_none()) {
             Some(secret) => format!(
                 "mc alias set minikv {} {} {secret}",
-                self.s3, self.access_key
+                self.config.s3_url.as_deref().unwrap_or(self.s3),
+                self.access_key
             ),
             None => format!("minikv client-config mc{at} | sh"),
         };

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use minikv_base::env::disk::{DiskPath, Open};
 use minikv_model::config::Secret;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::atomic_file;
@@ -39,6 +40,13 @@ pub struct CredentialsFile {
     pub region: Option<String>,
 }
 
+/// The fields of the file that were added after `CredentialsFile` was released.
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct AddedFields {
+    s3_url: Option<String>,
+}
+
 /// The serialized form. It is a separate type because `Secret` never serializes its text.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -50,6 +58,7 @@ struct SerializedCredentials<'a> {
     ca_cert: Option<&'a Path>,
     server_cert: Option<&'a Path>,
     region: Option<&'a str>,
+    s3_url: Option<&'a str>,
 }
 
 pub fn path(data_dir: &Path) -> PathBuf {
@@ -62,7 +71,17 @@ pub(crate) fn file_in(data_dir: &DiskPath) -> DiskPath {
 
 /// `None` when there is no such file.
 pub fn read(data_dir: impl Into<DiskPath>) -> io::Result<Option<CredentialsFile>> {
-    match file_in(&data_dir.into()).read_to_string() {
+    read_as(&data_dir.into())
+}
+
+/// The setting `s3-url` at the last start, if any.
+pub fn read_s3_url(data_dir: impl Into<DiskPath>) -> io::Result<Option<String>> {
+    let added: Option<AddedFields> = read_as(&data_dir.into())?;
+    Ok(added.and_then(|added| added.s3_url))
+}
+
+fn read_as<T: DeserializeOwned>(data_dir: &DiskPath) -> io::Result<Option<T>> {
+    match file_in(data_dir).read_to_string() {
         Ok(text) => toml::from_str(&text).map(Some).map_err(|cause| {
             io::Error::new(io::ErrorKind::InvalidData, cause.message().to_owned())
         }),
@@ -73,8 +92,17 @@ pub fn read(data_dir: impl Into<DiskPath>) -> io::Result<Option<CredentialsFile>
 
 /// Writes the file if its content has changed.
 pub fn write(data_dir: impl Into<DiskPath>, file: &CredentialsFile) -> io::Result<()> {
-    let data_dir = &data_dir.into();
-    if matches!(read(data_dir), Ok(Some(there)) if there == *file) {
+    write_with_s3_url(&data_dir.into(), file, None)
+}
+
+pub(crate) fn write_with_s3_url(
+    data_dir: &DiskPath,
+    file: &CredentialsFile,
+    s3_url: Option<&str>,
+) -> io::Result<()> {
+    if matches!(read(data_dir), Ok(Some(there)) if there == *file)
+        && read_s3_url(data_dir).is_ok_and(|there| there.as_deref() == s3_url)
+    {
         return Ok(());
     }
     let written = SerializedCredentials {
@@ -85,6 +113,7 @@ pub fn write(data_dir: impl Into<DiskPath>, file: &CredentialsFile) -> io::Resul
         ca_cert: file.ca_cert.as_deref(),
         server_cert: file.server_cert.as_deref(),
         region: file.region.as_deref(),
+        s3_url,
     };
     let text = format!(
         "{HEAD}\n{}",
@@ -157,6 +186,11 @@ mod tests {
         };
         write(dir.path(), &moved).unwrap();
         assert_eq!(read(dir.path()).unwrap().unwrap(), moved);
+        for url in [Some("https://s3.example.org"), None] {
+            write_with_s3_url(&DiskPath::from(dir.path()), &moved, url).unwrap();
+            assert_eq!(read_s3_url(dir.path()).unwrap().as_deref(), url);
+            assert_eq!(read(dir.path()).unwrap().unwrap(), moved);
+        }
     }
 
     #[test]

@@ -47,7 +47,7 @@ pub(crate) async fn complete_first_start(
     if is_founder && !path.try_exists().map_err(cannot)? {
         services.s3_port.make_first_bucket(root).await;
     }
-    credentials::write(data_dir, &file).map_err(cannot)
+    credentials::write_with_s3_url(data_dir, &file, config.s3_url.as_deref()).map_err(cannot)
 }
 
 /// Makes a path absolute, because it is read by commands that run in other working directories.

@@ -262,6 +262,13 @@ pub fn names(config: &Config) -> Vec<String> {
             names.push(addr.ip().to_canonical().to_string());
         }
     }
+    // `minikv env` gives clients this URL, together with the CA.
+    let url = config
+        .s3_url
+        .as_deref()
+        .and_then(|url| url.parse::<http::Uri>().ok());
+    let host = url.as_ref().and_then(http::Uri::host);
+    names.extend(host.map(|host| host.trim_matches(['[', ']']).to_ascii_lowercase()));
     for domain in &config.domains {
         names.push(domain.clone());
         names.push(format!("*.{domain}"));
@@ -461,6 +468,7 @@ mod tests {
         let config = Config {
             s3_addr: "10.1.2.3:9000".parse().unwrap(),
             domains: vec!["s3.example.org".to_owned()],
+            s3_url: Some("https://Files.example.org:9000/".to_owned()),
             ..Config::default()
         };
         let names = names(&config);
@@ -471,6 +479,7 @@ mod tests {
             "10.1.2.3",
             "s3.example.org",
             "*.s3.example.org",
+            "files.example.org",
         ] {
             assert!(names.iter().any(|n| n == name), "{name} in {names:?}");
         }
