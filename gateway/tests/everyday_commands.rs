@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::groups::{cli, put_policy, rejected};
 use crate::process::signed::Key;
-use crate::process::{Server, http, minikv, run, run_examples, text};
+use crate::process::{Server, http, minikv, ok, run, run_examples, text};
 
 #[test]
 fn folder_is_uploaded_copied_downloaded_and_deleted() {
@@ -435,4 +435,25 @@ fn clients_are_configured_with_the_public_url() {
     }
     let script = "```sh\neval \"$(minikv env)\"\necho $AWS_ENDPOINT_URL_S3\nminikv ls demo/";
     assert_eq!(run_examples(dir, script).trim(), public);
+}
+
+#[test]
+fn export_keeps_percent_signs_and_updates_an_older_export_in_place() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start(dir, &[]);
+    for key in ["50% off.pdf", "50%25 off.pdf"] {
+        fs::write(dir.join("file"), key).unwrap();
+        ok(dir, &["put", &format!("demo/{key}"), "file"]);
+    }
+    fs::create_dir(dir.join("older")).unwrap();
+    fs::write(dir.join("older/50%25 off.pdf"), "outdated").unwrap();
+    for (out, name) in [("new", "50% off.pdf"), ("older", "50%25 off.pdf")] {
+        cli(dir, &format!("export demo {out}"));
+        let out = dir.join(out);
+        let found =
+            [name, "50%2525 off.pdf"].map(|file| fs::read_to_string(out.join(file)).unwrap());
+        assert_eq!(found, ["50% off.pdf", "50%25 off.pdf"]);
+        assert_eq!(fs::read_dir(out).unwrap().count(), 2);
+    }
 }

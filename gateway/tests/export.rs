@@ -39,7 +39,7 @@ fn export_works_from_a_running_and_from_a_killed_server() {
         std::fs::write(dir.join("file"), key).unwrap();
         ok(dir, &["put", &format!("photos/{key}"), "file"]);
     }
-    let files = ["a%", "a/b", "100%25/größe", "%2E%2E/x"];
+    let files = ["a%", "a/b", "100%/größe", "%2E%2E/x"];
     let exported =
         |to: &str| files.map(|file| std::fs::read_to_string(dir.join(to).join(file)).unwrap());
     let said = ok(dir, &["export", "photos", "running"]);

@@ -2,11 +2,18 @@
 //!
 //! ```text
 //!   2026/a.jpg      2026/a.jpg           a// (trailing)  a/%/%
-//!   100%            100%25               ../x            %2E%2E/x
-//!   a, beside a/b   a%                   a name that is too long: its prefix, %~ and a hash
+//!   50% off         50% off              ../x            %2E%2E/x
+//!   50%25           50%2525              a name that is too long: its prefix, %~ and a hash
+//!   a, beside a/b   a%                   a%, beside a/b  a%25
 //! ```
-//! Always true: two keys never map to the same file, and no path leaves the export directory,
-//! except through a symbolic link that was already in it.
+//! Every part of a key has an escaped name, which no other part has. It keeps its own name instead if
+//! that is usable and is not the escaped name of another part.
+//!
+//! Always true:
+//! * two keys never map to the same file;
+//! * an escaped name that exists stays in use. Releases up to 0.5 escaped every `%`, so their exports
+//!   are updated in place;
+//! * no path leaves the export directory, except through a symbolic link that was already in it.
 
 use std::fs;
 use std::io;
@@ -19,8 +26,7 @@ use sha2::{Digest, Sha256};
 /// name while it is being written.
 const MAX_NAME: usize = 230;
 
-/// The name of a file or directory for a part of a key.
-fn name(part: &str) -> String {
+fn escaped(part: &str) -> String {
     let mut name = String::with_capacity(part.len());
     for c in part.chars() {
         match c {
@@ -43,82 +49,182 @@ fn name(part: &str) -> String {
     }
 }
 
-/// The path of a key, relative to the export directory.
-pub fn path(key: &str) -> PathBuf {
-    key.split('/').map(name).collect()
+/// Whether `escaped` or `beside_directory` could return this name for another part. `a%` does not
+/// count, because it is taken only if `a` is a directory.
+fn looks_escaped(name: &str) -> bool {
+    let stem = name.strip_suffix('%').unwrap_or(name);
+    let is_escape = |rest: &str| {
+        matches!(
+            rest.as_bytes(),
+            [b'0' | b'1', b'0'..=b'9' | b'A'..=b'F', ..] | [b'2', b'5' | b'E', ..] | [b'7', b'F', ..]
+        )
+    };
+    stem.is_empty()
+        || stem.ends_with('%')
+        || stem.contains("%~")
+        || (stem.contains('%') && stem.split('%').skip(1).all(is_escape))
+}
+
+/// Whether a part may keep a name that `escaped` would change.
+fn keeps_percent_signs(part: &str) -> bool {
+    part.contains('%')
+        && part.len() <= MAX_NAME
+        && !part.contains(|c: char| c.is_ascii_control())
+        && !looks_escaped(part)
+}
+
+/// The file or directory for a part of a key.
+fn entry(parent: &Path, part: &str) -> PathBuf {
+    let (own, fallback) = (parent.join(part), parent.join(escaped(part)));
+    if !keeps_percent_signs(part) || fallback.exists() {
+        return fallback;
+    }
+    let follows_directory = part
+        .strip_suffix('%')
+        .is_some_and(|stem| is_directory(parent, stem));
+    if follows_directory && !own.is_dir() {
+        fallback
+    } else {
+        own
+    }
+}
+
+fn is_directory(parent: &Path, name: &str) -> bool {
+    !matches!(name, "." | "..") && parent.join(name).is_dir()
 }
 
 /// The alternative name for a file whose name is taken by a directory.
-fn beside_directory(path: &Path) -> PathBuf {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push("%");
-    path.with_file_name(name)
+fn beside_directory(parent: &Path, part: &str) -> PathBuf {
+    let name = escaped(part) + "%";
+    if is_directory(parent, &name) {
+        parent.join(name + "%")
+    } else {
+        parent.join(name)
+    }
 }
 
-/// Creates a file's parent directories and returns its final path. A file that is in the way,
-/// because its key is a prefix of this one, is renamed.
-pub fn make_place(dir: &Path, path: &Path) -> io::Result<PathBuf> {
-    let mut above = dir.to_owned();
-    for part in path.parent().into_iter().flat_map(Path::components) {
-        above.push(part);
-        if above.is_file() {
-            fs::rename(&above, beside_directory(&above))?;
-        }
+/// Creates the directory for a part of a key, and renames the files that are in the way.
+fn make_directory(parent: &Path, part: &str) -> io::Result<PathBuf> {
+    let directory = entry(parent, part);
+    if directory.is_dir() {
+        return Ok(directory);
     }
-    fs::create_dir_all(&above)?;
-    let whole = dir.join(path);
-    Ok(match whole.is_dir() {
-        true => beside_directory(&whole),
-        false => whole,
+    // From now on, the name `a%` is reserved for the file of `a`.
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    let neighbor = format!("{name}%");
+    if keeps_percent_signs(&neighbor) && parent.join(&neighbor).is_file() {
+        fs::rename(parent.join(&neighbor), parent.join(escaped(&neighbor)))?;
+    }
+    if directory.is_file() {
+        fs::rename(&directory, beside_directory(parent, part))?;
+    }
+    fs::create_dir_all(&directory)?;
+    Ok(directory)
+}
+
+/// Creates the parent directories of a key's file, and returns its path. Later calls for other keys may
+/// rename the file, but not its directory.
+pub fn make_place(dir: &Path, key: &str) -> io::Result<PathBuf> {
+    let mut parts = key.split('/');
+    let last = parts.next_back().unwrap_or_default();
+    let parent = parts.try_fold(dir.to_owned(), |parent, part| make_directory(&parent, part))?;
+    let file = entry(&parent, last);
+    Ok(if file.is_dir() {
+        beside_directory(&parent, last)
+    } else {
+        file
     })
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use std::collections::BTreeMap;
+    use proptest::prelude::*;
 
     use super::*;
+
+    fn export(dir: &Path, key: &str) {
+        fs::write(make_place(dir, key).unwrap(), key).unwrap();
+    }
+
+    /// As releases up to 0.5 did.
+    fn export_escaped(dir: &Path, key: &str) {
+        let beside = |path: &Path| PathBuf::from(format!("{}%", path.display()));
+        let mut path = dir.to_owned();
+        for part in key.split('/') {
+            if path.is_file() {
+                fs::rename(&path, beside(&path)).unwrap();
+            }
+            fs::create_dir_all(&path).unwrap();
+            path.push(escaped(part));
+        }
+        fs::write(if path.is_dir() { beside(&path) } else { path }, key).unwrap();
+    }
 
     #[test]
     fn key_maps_to_the_expected_path() {
         for (key, wanted) in [
             ("2026/a b.jpg", "2026/a b.jpg"),
             ("größe", "größe"),
-            ("100%", "100%25"),
+            ("50% off.pdf", "50% off.pdf"),
+            ("100%/100%", "100%/100%"),
+            ("a%20b%25.txt", "a%20b%25.txt"),
+            ("50%25 off.pdf", "50%2525 off.pdf"),
             ("folder/", "folder/%"),
             ("/a//b", "%/a/%/b"),
             ("../../etc/x", "%2E%2E/%2E%2E/etc/x"),
             ("./a\n", "%2E/a%0A"),
         ] {
-            assert_eq!(path(key), Path::new(wanted), "{key}");
+            let dir = tempfile::tempdir().unwrap();
+            let place = make_place(dir.path(), key).unwrap();
+            assert_eq!(place, dir.path().join(wanted), "{key}");
         }
     }
 
     #[test]
     fn long_names_are_truncated_and_stay_distinct() {
-        let long = |end: &str| format!("ä{}{end}", "x".repeat(400));
-        let (one, other) = (path(&long("1")), path(&long("2")));
+        let long = |end: &str| escaped(&format!("ä{}{end}", "x".repeat(400)));
+        let (one, other) = (long("1"), long("2"));
         assert_ne!(one, other);
-        assert!(one.as_os_str().len() <= MAX_NAME, "{one:?}");
-        assert!(name(&format!("{}ä", "x".repeat(MAX_NAME - 19))).is_char_boundary(10));
+        assert!(one.len() <= MAX_NAME && looks_escaped(&one), "{one}");
+        assert!(escaped(&format!("{}ä", "x".repeat(MAX_NAME - 19))).is_char_boundary(10));
     }
 
     /// In a file system, a name is either a file or a directory. In a bucket it can be both.
     #[test]
     fn key_that_is_a_prefix_of_another_keeps_its_content() {
-        for keys in [["a", "a/b", "a/b/c"], ["a/b/c", "a/b", "a"]] {
+        for keys in [["a", "a%", "a/b", "a/b/c"], ["a/b/c", "a/b", "a%", "a"]] {
             let dir = tempfile::tempdir().unwrap();
             for key in keys {
-                let place = make_place(dir.path(), &path(key)).unwrap();
-                fs::write(place, key).unwrap();
+                export(dir.path(), key);
             }
-            let mut found = BTreeMap::new();
-            for file in ["a%", "a/b%", "a/b/c"] {
-                found.insert(file, fs::read_to_string(dir.path().join(file)).unwrap());
+            let found = ["a%", "a%25", "a/b%", "a/b/c"]
+                .map(|file| fs::read_to_string(dir.path().join(file)).unwrap());
+            assert_eq!(found, ["a", "a%", "a/b", "a/b/c"]);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn every_key_has_one_file_of_its_own(
+            older in prop::collection::vec("(a|a%|%|%25|%2E|%0A|\n|[.]|/|/a){1,3}", 0..6),
+            newer in prop::collection::vec("(a|a%|%|%25|%2E|%0A|\n|[.]|/|/a){1,3}", 0..40),
+        ) {
+            let dir = tempfile::tempdir().unwrap();
+            for key in &older {
+                export_escaped(dir.path(), key);
             }
-            let found: Vec<&str> = found.values().map(|text| &**text).collect();
-            assert_eq!(found, ["a", "a/b", "a/b/c"]);
+            for key in &newer {
+                export(dir.path(), key);
+            }
+            let keys: std::collections::BTreeSet<&String> = older.iter().chain(&newer).collect();
+            for key in &keys {
+                let content = fs::read_to_string(make_place(dir.path(), key).unwrap()).unwrap();
+                prop_assert_eq!(&content, *key);
+            }
+            let entries = walkdir::WalkDir::new(dir.path()).into_iter().map(Result::unwrap);
+            let files = entries.filter(|found| found.file_type().is_file());
+            prop_assert_eq!(files.count(), keys.len());
         }
     }
 }

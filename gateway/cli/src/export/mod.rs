@@ -39,7 +39,7 @@ const PARALLEL: usize = 8;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Running the command again writes only new and changed objects. Keys that are not usable as file names are escaped with %. For example, if both `a` and `a/b` exist, object `a` is written to the file `a%`.
+Running the command again writes only new and changed objects. Keys that are not usable as file names, or that look like escaped ones, are escaped with %. For example, if both `a` and `a/b` exist, object `a` is written to the file `a%`.
 
 Examples:
   minikv export photos ./photos
@@ -319,8 +319,7 @@ async fn write(
     fill: impl AsyncFnOnce(&mut File) -> Result<(), Failure>,
 ) -> Result<bool, Failure> {
     let cannot = |cause| Failure::io("cannot write its file", &cause);
-    let path = file_names::path(&object.key);
-    let place = || file_names::make_place(dir, &path).map_err(cannot);
+    let place = || file_names::make_place(dir, &object.key).map_err(cannot);
     let modified = SystemTime::UNIX_EPOCH + Duration::from_millis(object.modified_ms);
     let is_there = fs::metadata(place()?).is_ok_and(|there| {
         there.len() == object.size && there.modified().is_ok_and(|time| time == modified)
