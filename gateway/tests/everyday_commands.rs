@@ -457,3 +457,32 @@ fn export_keeps_percent_signs_and_updates_an_older_export_in_place() {
         assert_eq!(fs::read_dir(out).unwrap().count(), 2);
     }
 }
+
+#[test]
+fn folder_is_not_mistaken_for_an_object() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start(dir, &[]);
+    fs::write(dir.join("january.txt"), "data").unwrap();
+    for (folder, key) in [
+        ("demo/reports/", "demo/reports/january.txt"),
+        ("s3://demo/", "demo/january.txt"),
+    ] {
+        let stored = cli(dir, &format!("put {folder} ./january.txt"));
+        assert_eq!(stored, format!("stored {key}, 4 bytes\n"));
+    }
+    let input = fs::File::open(dir.join("january.txt")).unwrap();
+    let piped = minikv(dir, &["put", "demo/piped/"]).stdin(input).output();
+    assert!(text(&piped.unwrap().stderr).contains("ends with a slash"));
+
+    for folder in ["demo/reports", "demo/reports/", "s3://demo/reports"] {
+        let line = format!("rm {folder}");
+        assert!(cli(dir, &line).contains("is a folder"), "{line}");
+        assert!(notes_of(dir, &line).contains("minikv rm -r demo/reports/"));
+    }
+    assert_eq!(cli(dir, "rm demo/report"), "demo/report does not exist\n");
+    rejected(dir, "rm demo/", "minikv rm -r demo/");
+    assert!(cli(dir, "put demo/reports/ /dev/null").starts_with("stored demo/reports/,"));
+    assert!(cli(dir, "rm demo/reports/").contains("but not the objects in it"));
+    assert_eq!(cli(dir, "get demo/reports/january.txt"), "data");
+}

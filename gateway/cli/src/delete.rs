@@ -5,6 +5,7 @@ use std::pin::pin;
 use clap::Args;
 use futures::TryStreamExt;
 use http::Method;
+use minikv_model::config::client_snippets::shell_quoted;
 use minikv_service::outbound::xml::escaped;
 use serde_json::json;
 
@@ -70,8 +71,8 @@ pub async fn run(args: DeleteArgs, output: Output) -> Result<(), Failure> {
         None => call.header("if-match", "*"),
         etag => call.header_if("if-match", etag),
     };
-    let (deleted, text) = match client.send(call).await {
-        Ok(_) => (true, format!("deleted {bucket}/{key}")),
+    let deleted = match client.send(call).await {
+        Ok(_) => true,
         Err(failure)
             if args.if_match.is_none()
                 && matches!(
@@ -79,26 +80,48 @@ pub async fn run(args: DeleteArgs, output: Output) -> Result<(), Failure> {
                     Some("NoSuchKey" | "PreconditionFailed")
                 ) =>
         {
-            if key.ends_with('/') {
-                output.hint(
-                    "a folder's contents are deleted only with -r",
-                    "minikv rm -r BUCKET/FOLDER/",
-                );
-            } else if name.is_bucket(&client, Port::S3).await {
+            if name.is_bucket(&client, Port::S3).await {
                 output.hint(
                     &name.not_a_key(),
                     &default_bucket::instead_of_bucket("rm", key),
                 );
             }
-            (false, format!("{bucket}/{key} does not exist"))
+            false
         }
         Err(failure) if has_revision => return Err(failure),
         Err(failure) => return Err(name.explain(&client, "rm", failure).await),
+    };
+    let folder = as_folder(key);
+    let is_folder = (!deleted || *key == folder) && has_objects(&client, bucket, &folder).await;
+    if is_folder {
+        let path = shell_quoted(&format!("{bucket}/{folder}"));
+        output.hint(
+            "a folder's contents are deleted only with -r",
+            &visible(&format!("minikv rm -r {path}")),
+        );
+    }
+    let text = match (deleted, is_folder) {
+        (true, false) => format!("deleted {bucket}/{key}"),
+        (true, true) => format!("deleted {bucket}/{key}, but not the objects in it"),
+        (false, false) => format!("{bucket}/{key} does not exist"),
+        (false, true) => format!("{bucket}/{key} is a folder, so nothing was deleted"),
     };
     output.answer(
         || text,
         || json!({ "bucket": bucket, "key": key, "deleted": deleted }),
     )
+}
+
+/// Only for messages, so any failure counts as no.
+async fn has_objects(client: &CliClient, bucket: &str, folder: &str) -> bool {
+    let call = ClientCall::new(Method::GET)
+        .bucket(bucket)
+        .query("list-type", "2")
+        .query("encoding-type", "url")
+        .query("max-keys", "1")
+        .query("prefix", folder);
+    let page = client.send_xml(call.once()).await;
+    page.is_ok_and(|page| page.all("Contents").next().is_some())
 }
 
 async fn delete_folder(args: &DeleteArgs, output: Output) -> Result<(), Failure> {

@@ -21,12 +21,14 @@ use super::interrupt::with_cleanup;
 use super::multipart::OpenUploads;
 use super::output::Output;
 use super::upload::{DEFAULT_TYPE, ObjectUpload};
-use super::{condition, default_bucket};
+use super::{condition, default_bucket, get};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   minikv put photos/2026/a.jpg ./a.jpg
+  # Use the name of the file
+  minikv put photos/2026/ ./a.jpg
   # Store in your default bucket, creating it if necessary
   echo hi | minikv put hello
   # Exit with code 5 if the key exists
@@ -34,7 +36,7 @@ Examples:
   # Expire after 30 seconds unless written again
   minikv put --ttl 30s sessions/ann ./ann")]
 pub struct PutArgs {
-    /// BUCKET/KEY, or a bare KEY in your default bucket (usually kv)
+    /// BUCKET/KEY, BUCKET/FOLDER/, or a bare KEY in your default bucket (usually kv)
     object: String,
     /// File to store; use `-` or omit it for standard input
     file: Option<PathBuf>,
@@ -60,7 +62,24 @@ fn time_to_live(text: &str) -> Result<String, String> {
         .ok_or_else(|| "omit --ttl to store an object that does not expire".to_owned())
 }
 
-pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
+/// The name that a file gets in a folder. Standard input, devices and pipes have none.
+fn name_in_folder(file: &Path) -> Result<&str, Failure> {
+    let is_stream = matches!(file.to_str(), Some("-" | "/dev/stdin"))
+        || file.starts_with("/dev/fd")
+        || get::is_special(file);
+    let name = file.file_name().filter(|_| !is_stream).unwrap_or_default();
+    name.to_str().ok_or_else(|| {
+        let what = format!("the name of {} is not UTF-8", file.display());
+        Failure::new(Exit::Usage, what).fix("minikv put BUCKET/KEY FILE")
+    })
+}
+
+pub async fn run(mut args: PutArgs, output: Output) -> Result<(), Failure> {
+    if let Some(file) = &args.file
+        && args.object.ends_with('/')
+    {
+        args.object.push_str(name_in_folder(file)?);
+    }
     default_bucket::check_object("put", &args.object)?;
     let has_revision = args.if_match.as_deref().is_some_and(condition::is_revision);
     if args.ttl.is_some() && !has_revision && args.if_match.as_ref().is_some_and(|tag| tag != "*") {
@@ -147,6 +166,12 @@ pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
             None => serde_json::json!({ "bucket": bucket, "key": key, "size": size, "etag": etag }),
         },
     )?;
+    if size > 0 && key.ends_with('/') {
+        output.hint(
+            "the key ends with a slash, so most clients show it as a folder and hide its data",
+            "minikv put BUCKET/FOLDER/NAME",
+        );
+    }
     if size == 0 && args.file.is_none() {
         output.hint(
             &format!(
