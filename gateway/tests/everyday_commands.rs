@@ -486,3 +486,53 @@ fn folder_is_not_mistaken_for_an_object() {
     assert!(cli(dir, "rm demo/reports/").contains("but not the objects in it"));
     assert_eq!(cli(dir, "get demo/reports/january.txt"), "data");
 }
+
+#[test]
+fn older_versions_are_listed_and_downloaded() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start(dir, &[]);
+    cli(dir, "bucket versioning demo enable");
+    for content in ["first", "second"] {
+        fs::write(dir.join("file"), content).unwrap();
+        cli(dir, "put demo/in/a+b file");
+    }
+    cli(dir, "rm demo/in/a+b");
+    let listed = cli(dir, "ls -r --versions demo/ --json");
+    let versions: Vec<serde_json::Value> = listed
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    let [marker, second, first] = &versions[..] else {
+        panic!("{listed}")
+    };
+    assert_eq!(marker["type"], "delete_marker");
+    assert_eq!(marker["is_latest"], true);
+    for (version, content) in [(first, "first"), (second, "second")] {
+        assert_eq!(version["key"], "in/a+b");
+        assert_eq!(version["size"], content.len());
+        let id = version["version_id"].as_str().unwrap();
+        assert_eq!(
+            cli(dir, &format!("get demo/in/a+b --version-id {id}")),
+            content
+        );
+        assert!(cli(dir, "ls --versions demo/in/").contains(id));
+    }
+    let top = cli(dir, "ls --versions demo/");
+    assert!(top.contains("PRE") && top.lines().count() == 1, "{top}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn version_listing_continues_after_a_key_that_needs_encoding() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start(dir, &[]);
+    fs::create_dir(dir.join("in")).unwrap();
+    for number in 0..1_010 {
+        fs::write(dir.join(format!("in/a+ %{number:04}")), "").unwrap();
+    }
+    cli(dir, "bucket versioning demo enable");
+    cli(dir, "cp -r in s3://demo");
+    assert_eq!(cli(dir, "ls -r --versions demo/").lines().count(), 1_010);
+}

@@ -42,6 +42,9 @@ pub struct GetArgs {
     /// Byte range to get: FIRST-LAST, FIRST- or -COUNT
     #[arg(long, value_name = "RANGE", allow_hyphen_values = true)]
     range: Option<String>,
+    /// Get this version instead of the current one; `minikv ls --versions` shows the IDs
+    #[arg(long, value_name = "ID")]
+    version_id: Option<String>,
     #[command(flatten)]
     target: ConnectionArgs,
 }
@@ -66,6 +69,7 @@ pub async fn run(args: GetArgs, output: Output) -> Result<(), Failure> {
     let mut call = ClientCall::new(Method::GET)
         .bucket(bucket)
         .key(key)
+        .version(args.version_id.as_deref())
         .header("x-amz-checksum-mode", "ENABLED");
     if let Some(range) = &args.range {
         call = call.header("range", format!("bytes={range}"));

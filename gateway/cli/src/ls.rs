@@ -23,6 +23,8 @@ Examples:
   minikv ls photos/2026/
   # List every object, one JSON object per line
   minikv ls -r photos/ --json
+  # List the versions of an object
+  minikv ls --versions photos/2026/a.jpg
 
 To list buckets, run `minikv bucket ls`.")]
 pub struct LsArgs {
@@ -31,6 +33,9 @@ pub struct LsArgs {
     /// List all levels instead of only the next one
     #[arg(short, long)]
     recursive: bool,
+    /// List all versions and delete markers, newest first for each key
+    #[arg(long)]
+    versions: bool,
     #[command(flatten)]
     target: ConnectionArgs,
 }
@@ -43,7 +48,7 @@ pub async fn run(args: LsArgs, output: Output) -> Result<(), Failure> {
     )?)?;
     let path = args.path.as_deref().unwrap_or_default();
     let name = default_bucket::prefix(&client, path).await?;
-    let listed = objects(&client, &name, args.recursive, output).await;
+    let listed = objects(&client, &name, &args, output).await;
     if listed == Ok(0) && name.is_bare && !name.key.is_empty() {
         let (bucket, path) = (&name.bucket, &name.key);
         note(format!(
@@ -58,22 +63,27 @@ pub async fn run(args: LsArgs, output: Output) -> Result<(), Failure> {
 async fn objects(
     client: &CliClient,
     name: &Resolved,
-    recursive: bool,
+    args: &LsArgs,
     output: Output,
 ) -> Result<u64, Failure> {
-    let mut token = String::new();
+    let mut position: Vec<(&str, String)> = Vec::new();
     let mut count = 0;
+    let (listing, value) = if args.versions {
+        ("versions", "")
+    } else {
+        ("list-type", "2")
+    };
     loop {
         let mut call = ClientCall::new(Method::GET)
             .bucket(&name.bucket)
-            .query("list-type", "2")
+            .query(listing, value)
             .query("encoding-type", "url")
             .query("prefix", &name.key);
-        if !recursive {
+        if !args.recursive {
             call = call.query("delimiter", "/");
         }
-        if !token.is_empty() {
-            call = call.query("continuation-token", &token);
+        for (parameter, marker) in &position {
+            call = call.query(parameter, marker);
         }
         let page = match client.send_xml(call).await {
             Err(failure) if name.is_not_created_yet(&failure) => return Ok(0),
@@ -84,24 +94,74 @@ async fn objects(
             let prefix = url_decoded(prefix.text_of("Prefix"));
             lines.push_str(&if output.json {
                 serde_json::json!({ "type": "prefix", "prefix": prefix }).to_string()
+            } else if args.versions {
+                format!("{:>19}  {:>12}  {:40}  {}", "", "PRE", "", visible(&prefix))
             } else {
                 format!("{:>19}  {:>12}  {}", "", "PRE", visible(&prefix))
             });
             lines.push('\n');
         }
-        for object in page.all("Contents") {
-            lines.push_str(&line(object, output));
+        for entry in &page.children {
+            lines.push_str(&match entry.name.as_str() {
+                "Contents" => line(entry, output),
+                "Version" | "DeleteMarker" => version_line(entry, output),
+                _ => continue,
+            });
             lines.push('\n');
         }
         if !lines.is_empty() {
             count += lines.lines().count() as u64;
             print(&lines)?;
         }
-        token = page.text_of("NextContinuationToken").to_owned();
-        if page.text_of("IsTruncated") != "true" || token.is_empty() {
+        position = next_position(&page);
+        if page.text_of("IsTruncated") != "true" || position.is_empty() {
             return Ok(count);
         }
     }
+}
+
+/// The query parameters that select the next page of either kind of listing.
+fn next_position(page: &Element) -> Vec<(&'static str, String)> {
+    let text = |name: &str| page.text_of(name).to_owned();
+    let all = [
+        ("continuation-token", text("NextContinuationToken")),
+        ("key-marker", url_decoded(page.text_of("NextKeyMarker"))),
+        ("version-id-marker", text("NextVersionIdMarker")),
+    ];
+    all.into_iter()
+        .filter(|(_, marker)| !marker.is_empty())
+        .collect()
+}
+
+fn version_line(version: &Element, output: Output) -> String {
+    let key = url_decoded(version.text_of("Key"));
+    let (id, modified) = (
+        version.text_of("VersionId"),
+        version.text_of("LastModified"),
+    );
+    let is_latest = version.text_of("IsLatest") == "true";
+    let is_marker = version.name == "DeleteMarker";
+    if output.json {
+        let mut json = serde_json::json!({ "type": "delete_marker", "key": key, "version_id": id, "is_latest": is_latest, "modified": modified });
+        if !is_marker {
+            json["type"] = "version".into();
+            json["size"] = version.text_of("Size").parse::<u64>().ok().into();
+            json["etag"] = version.text_of("ETag").trim_matches('"').into();
+        }
+        return json.to_string();
+    }
+    let size = if is_marker {
+        "DELETED"
+    } else {
+        version.text_of("Size")
+    };
+    let state = if is_latest { "latest" } else { "" };
+    format!(
+        "{}  {size:>12}  {:32}  {state:6}  {}",
+        to_the_second(modified),
+        visible(id),
+        visible(&key)
+    )
 }
 
 fn line(object: &Element, output: Output) -> String {
