@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::groups::{cli, put_policy, rejected};
 use crate::process::signed::Key;
-use crate::process::{Server, http, minikv, ok, run, run_examples, text};
+use crate::process::{Server, fails, http, minikv, ok, run, run_examples, text};
 
 #[test]
 fn folder_is_uploaded_copied_downloaded_and_deleted() {
@@ -535,4 +535,35 @@ fn version_listing_continues_after_a_key_that_needs_encoding() {
     cli(dir, "bucket versioning demo enable");
     cli(dir, "cp -r in s3://demo");
     assert_eq!(cli(dir, "ls -r --versions demo/").lines().count(), 1_010);
+}
+
+#[test]
+fn argument_errors_are_json_and_name_the_command_to_use() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    for (line, message) in [
+        ("quota set acme --bytes lots --json", "'lots'"),
+        ("--json put", "<OBJECT>"),
+        ("ls --unknown --json", "--unknown"),
+        ("bucket --json", "command"),
+        ("--json frobnicate", "frobnicate"),
+        ("--json --profile p mb photos", "no command `mb`"),
+    ] {
+        let (code, error) = fails(dir, &line.split(' ').collect::<Vec<_>>());
+        let json: serde_json::Value = serde_json::from_str(&error).expect(line);
+        assert_eq!((code, json["error"]["exit"].as_i64()), (2, Some(2)));
+        let found = json["error"]["message"].as_str().unwrap();
+        assert!(found.contains(message), "{line}: {error}");
+    }
+    assert!(cli(dir, "ls --json --help").contains("Usage:"));
+    rejected(dir, "ls -- a --json", "error: unexpected argument");
+    for (line, instead) in [
+        ("sync . s3://demo --delete", "rclone sync"),
+        ("mv demo/a demo/b", "minikv cp"),
+        ("du", "minikv usage"),
+        ("mb s3://photos", "minikv bucket create"),
+        ("cat demo/a", "minikv get"),
+    ] {
+        rejected(dir, line, instead);
+    }
 }

@@ -121,13 +121,17 @@ pub fn with_unbroken_examples(command: Command) -> Command {
     command.after_help(lines.collect::<String>())
 }
 
+/// The text that `print` prints, without colors.
+pub fn text(message: &clap::Error) -> String {
+    message.to_string().replace(NO_BREAK, " ")
+}
+
 /// Prints help, the version or a usage error.
 pub fn print(message: &clap::Error) -> std::io::Result<()> {
-    let text = message.to_string();
-    if !text.contains(NO_BREAK) {
+    if !message.to_string().contains(NO_BREAK) {
         return message.print();
     }
-    let text = text.replace(NO_BREAK, " ");
+    let text = text(message);
     if message.use_stderr() {
         std::io::stderr().write_all(text.as_bytes())
     } else {

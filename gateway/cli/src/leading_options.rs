@@ -30,6 +30,19 @@ pub fn move_behind_command(root: &Command, mut words: Vec<OsString>) -> Vec<OsSt
     words
 }
 
+/// The first word after the program name and such options.
+pub fn command_name(words: &[OsString]) -> Option<&str> {
+    let connection = ConnectionArgs::augment_args(Command::new("connection"));
+    let mut at = 1;
+    loop {
+        let word = words.get(at)?.to_str()?;
+        match option_length(&connection, word) {
+            Some(count) => at += count,
+            None => return Some(word),
+        }
+    }
+}
+
 /// The number of words of the option that starts with `word`.
 fn option_length(connection: &Command, word: &str) -> Option<usize> {
     let option = word.strip_prefix("--")?;

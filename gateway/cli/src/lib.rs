@@ -23,6 +23,7 @@ pub mod output;
 
 mod access_key;
 mod apply;
+mod argument_errors;
 mod audit;
 mod backup;
 mod bucket;
@@ -253,20 +254,11 @@ pub fn main() -> ExitCode {
     let words = as_for_minikv(std::env::args_os().collect());
     let root = path_flags::expanding_home(help::with_unbroken_examples(command()));
     let words = leading_options::move_behind_command(&root, words);
-    let matches = bucket_tenant::parse(root, words);
+    let matches = bucket_tenant::parse(root, words.clone());
     let parsed = matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     let (cli, matches) = match parsed {
         Ok(parsed) => parsed,
-        Err(words) => {
-            let code = if words.use_stderr() {
-                Exit::Usage
-            } else {
-                Exit::Ok
-            };
-            // `--help | head` closes the pipe early.
-            let _ = help::print(&words);
-            return code.into();
-        }
+        Err(error) => return argument_errors::report(&error, &words).into(),
     };
     let output = Output { json: cli.json };
     destructive::name_server(&matches, output);
