@@ -113,3 +113,15 @@ fn several_keys_are_returned_in_one_response() {
         );
     }
 }
+
+#[test]
+fn bucket_may_be_followed_by_a_slash() {
+    let world = World::start(&[]);
+    world.put("/kv/v1/kv/j/1", "job");
+    for path in ["/kv/v1/kv/", "/kv/v1/kv/?prefix=j/"] {
+        assert_eq!(keys(&world.get(path).json()), ["kv/j/1"], "{path}");
+    }
+    for method in ["PUT", "DELETE"] {
+        assert_eq!(world.ask(method, "/kv/v1/kv/", &[], b"").status, 405);
+    }
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::middleware::{from_fn, from_fn_with_state};
+use axum::routing::MethodFilter;
 use minikv_http::routing::{other_methods, without_body_limit};
 
 use super::actions::Permission;
@@ -27,7 +28,13 @@ pub fn router(state: Arc<HttpState>, demo: Option<Demo>) -> Router {
     let local = local
         .layer(from_fn_with_state(state.clone(), guard::local_or_signed))
         .layer(axum::Extension(super::summary::RecentSummary::default()));
-    let keys = keys.method_not_allowed_fallback(other_methods);
+    // Another spelling of a range. The fallback would reject the credentials of key-value clients.
+    let keys = keys
+        .route(
+            "/kv/v1/{bucket}/",
+            kv::handlers::RANGE.route(MethodFilter::GET),
+        )
+        .method_not_allowed_fallback(other_methods);
     let signed = signed
         .fallback(async || refusal(StatusCode::NOT_FOUND, "NotFound", "no such path"))
         .method_not_allowed_fallback(other_methods)
