@@ -1,7 +1,7 @@
 """Runs the shell examples of the README and of every page before "Reference" in docs/README.md.
 
 Each block must be run by a scenario below, or be listed with the reason why it is not.
-Requires the AWS CLI, curl, jq, openssl and slapd.
+Requires the AWS CLI, boto3, pytest, curl, jq, openssl and slapd.
 """
 
 import argparse
@@ -133,6 +133,17 @@ def declared_state_and_rewind(node: Machine, *_: Machine) -> None:
     node.run("minikv put photos/a README.md --access-key APPKEY --secret-key $APP_SECRET_KEY")
     expect("1 restored, 1 deleted", node.follow("operations/rewind.md"))
     expect("good", node.run("minikv get reports/2026/a.txt"))
+
+
+def temporary_server(node: Machine, tests: Machine, *_: Machine) -> None:
+    page = "guides/testing.md"
+    node.values = {"uploads &": "uploads"}
+    node.variables |= {"MINIKV_ENDPOINT": node.address(0), "MINIKV_HTTP_ENDPOINT": node.address(1)}
+    expect("stored uploads/hello", node.follow(page, wait=False))
+    tests.write("test_uploads.py", block(page, "pytest.fixture", "python"))
+    expect("1 passed", tests.run("python -m pytest test_uploads.py"))
+    for machine in [node, tests]:
+        machine.run("test ! -e minikv-data")
 
 
 def openid_connect(node: Machine, pod: Machine, *_: Machine) -> None:
@@ -334,6 +345,7 @@ SCENARIOS: list[Callable[..., None]] = [
     first_steps_and_troubleshooting,
     access_control,
     declared_state_and_rewind,
+    temporary_server,
     openid_connect,
     ldap,
     imports_and_backups,

@@ -54,6 +54,7 @@ mod secrets;
 mod sso;
 mod standby;
 mod summary;
+mod temporary_server;
 mod tls;
 mod traces;
 mod verify_repair_compact;

@@ -26,6 +26,8 @@ Examples:
   minikv server '/mnt/d{1...6}'
   minikv server --config minikv.toml
   minikv server --tls auto
+  # For tests: keep all data in memory
+  minikv server --temporary
   # Rehearse a recovery
   minikv server --trial --data-dir ./restored
   MINIKV_ROOT_SECRET_KEY_FILE=/run/secrets/root MINIKV_ROOT_ACCESS_KEY=root minikv server

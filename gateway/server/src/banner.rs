@@ -1,12 +1,17 @@
 //! The startup banner: addresses, and commands to paste.
 //!
 //! Always true: the secret is shown only on a terminal. Service and container logs get the command
-//! that shows it instead.
+//! that shows it instead. The exception is the generated secret of a temporary server, which no
+//! command can show.
 
 use std::path::Path;
 use std::time::Duration;
 
+use minikv_model::config::client_snippets::shell_quoted;
 use minikv_model::config::{Config, Fsync, ListenAddr, ServerRole};
+
+pub(crate) const TEMPORARY: &str =
+    "this server is temporary: its data is in memory, and is lost when it stops";
 
 /// The output format of the ready message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,6 +79,41 @@ minikv {} ready in {} ms
             self.http,
             self.access_key,
         )
+    }
+
+    /// The text and the JSON for a server without a data directory from which commands could read
+    /// addresses and credentials.
+    pub(crate) fn for_temporary_server(&self, secret_key: &str) -> (String, serde_json::Value) {
+        let mut json = self.json();
+        json["temporary"] = true.into();
+        json["data_dir"] = serde_json::Value::Null;
+        let mut secret = "YOUR_ROOT_SECRET_KEY";
+        // A configured secret may be in use elsewhere.
+        if self.config.root_secret_key.is_none() {
+            secret = secret_key;
+            json["secret_key"] = secret.into();
+        }
+        let text = format!(
+            "\
+minikv {version} ready in {took} ms
+
+  S3     {s3}
+  HTTP   {http}
+
+  export AWS_ENDPOINT_URL_S3={s3} MINIKV_HTTP_ENDPOINT={http} AWS_DEFAULT_REGION={region}
+  export AWS_ACCESS_KEY_ID={access} AWS_SECRET_ACCESS_KEY={secret}
+
+  WARNING  {TEMPORARY}
+",
+            version = env!("CARGO_PKG_VERSION"),
+            took = self.took.as_millis(),
+            s3 = self.s3,
+            http = self.http,
+            region = self.config.region.as_deref().unwrap_or("us-east-1"),
+            access = shell_quoted(self.access_key),
+            secret = shell_quoted(secret),
+        );
+        (text, json)
     }
 
     fn text_of_node(&self) -> String {

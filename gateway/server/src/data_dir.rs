@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::env::Env;
-use minikv_base::env::disk::{DiskPath, RealDisk};
+use minikv_base::env::disk::{DiskPath, MemoryDisk, RealDisk};
 use minikv_model::config::drives::{DATA_DIR_ON_DRIVE, expand_with_home, is_in_use, names_drives};
 use minikv_model::config::{ConfigError, Environment, LoadedConfig, ServerRole};
 pub use minikv_storage::mirror::MirrorError;
@@ -233,6 +233,14 @@ impl DataDir {
     pub fn plain(path: &Path) -> DataDir {
         DataDir {
             root: path.into(),
+            mirror: None,
+        }
+    }
+
+    /// Nothing remains of it, however the process ends.
+    pub(crate) fn in_memory(path: &Path) -> DataDir {
+        DataDir {
+            root: DiskPath::new(Arc::new(MemoryDisk::default()), path),
             mirror: None,
         }
     }

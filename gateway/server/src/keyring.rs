@@ -132,9 +132,14 @@ fn read_with<T>(
     Ok(Some(ring))
 }
 
+/// Whether only the file's `Disk` can reach it, so that no other process can change it.
+fn is_private(file: &DiskPath) -> bool {
+    file.is_mirrored() || file.disk.is_in_memory()
+}
+
 fn read_text(file: &DiskPath) -> io::Result<zeroize::Zeroizing<String>> {
     // A configured ring may be a pipe, which a `Disk` cannot read.
-    if !file.is_mirrored() {
+    if !is_private(file) {
         return text_file::read(&file.path, Syntax::Toml);
     }
     let bytes = zeroize::Zeroizing::new(file.read()?);
@@ -255,7 +260,7 @@ fn io_error(file: &DiskPath, cause: io::Error) -> KeyringError {
 }
 
 fn lock(file: &DiskPath) -> io::Result<Option<File>> {
-    if file.is_mirrored() {
+    if is_private(file) {
         return Ok(None);
     }
     let dir = file.path.parent().filter(|dir| !dir.as_os_str().is_empty());
@@ -297,8 +302,7 @@ pub(crate) async fn follow(file: DiskPath, ops: OpContext, kms: Arc<Kms>) {
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = version(&file.path);
-        // No other process can change a mirrored file.
-        if file.is_mirrored() || (now.is_some() && now == loaded) {
+        if is_private(&file) || (now.is_some() && now == loaded) {
             continue;
         }
         // A failure is retried at every check, because `chmod` does not change the version.

@@ -128,6 +128,7 @@ async fn start_and_serve(
     let sockets = Sockets::bind(config).await?;
     let data_dir = match opened.take() {
         Some(given) => given,
+        None if loaded.added.temporary => DataDir::in_memory(&config.data_dir),
         None => DataDir::of_server(&loaded).await?,
     };
     let data_dir = &*opened.insert(data_dir);

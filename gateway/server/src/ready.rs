@@ -7,8 +7,9 @@ use std::time::Instant;
 use minikv_admin::http::health::TRIAL;
 use minikv_cluster::kv::Credentials;
 use minikv_model::config::Secret;
+use minikv_model::config::added::AddedSettings;
 
-use crate::banner::{Banner, BannerDrive, Ready};
+use crate::banner::{Banner, BannerDrive, Ready, TEMPORARY};
 use crate::credentials::{self, CredentialsFile};
 use crate::open_store::OpenStore;
 use crate::services::Services;
@@ -97,13 +98,18 @@ pub(crate) async fn announce(
             .is_ok_and(|found| found.is_some()),
         took: started.elapsed(),
     };
-    print(&banner, ready, store.loaded.added.trial);
+    print(&banner, root, ready, &store.loaded.added);
     service_manager::ready(&format!("serving S3 at {}", banner.s3));
 }
 
-fn print(banner: &Banner<'_>, ready: Ready, is_trial: bool) {
-    let (mut text, mut json) = (banner.text(), banner.json());
-    if is_trial {
+fn print(banner: &Banner<'_>, root: &Credentials, ready: Ready, added: &AddedSettings) {
+    let (mut text, mut json) = if added.temporary {
+        tracing::warn!("{TEMPORARY}");
+        banner.for_temporary_server(&root.secret_key)
+    } else {
+        (banner.text(), banner.json())
+    };
+    if added.trial {
         tracing::warn!("{TRIAL}");
         text.push_str(&format!("\n  WARNING  {TRIAL}\n"));
         json["trial"] = true.into();

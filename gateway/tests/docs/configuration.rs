@@ -39,7 +39,14 @@ struct Topic {
 const TOPICS: [Topic; 17] = [
     Topic {
         title: "Data",
-        keys: &["data-dir", "engine", "fsync", "fsync-interval-ms", "trial"],
+        keys: &[
+            "data-dir",
+            "engine",
+            "fsync",
+            "fsync-interval-ms",
+            "temporary",
+            "trial",
+        ],
         example: "data-dir = \"/srv/minikv\"\nfsync = \"always\"",
     },
     Topic {

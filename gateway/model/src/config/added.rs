@@ -54,6 +54,10 @@ added_settings! {
     ///
     /// Set it on every node and gateway. S3 clients then cannot address stored keys that begin with a slash.
     "strip-leading-slashes" => strip_leading_slashes: bool = false,
+    /// Keeps all data in memory, for tests. Nothing is written to disk, and the data is lost when the server stops.
+    ///
+    /// Generated root credentials are printed at startup. See docs/guides/testing.md.
+    "temporary" => temporary: bool = false,
     /// Serves a restored directory for a rehearsal: nothing expires, and no events, replicas or traces are sent.
     ///
     /// Only a single node can be a trial. See docs/operations/backup.md.

@@ -33,6 +33,7 @@ pub mod size;
 pub mod sources;
 pub mod targets;
 pub mod telemetry;
+mod temporary;
 pub mod text_file;
 pub mod users;
 pub mod value;

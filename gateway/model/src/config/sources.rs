@@ -26,7 +26,7 @@ use super::telemetry;
 use super::values::SettingValues;
 use super::{
     Config, LoadedConfig, ServerRole, ServerSettings, check, home, kubernetes, minio, role,
-    text_file, users,
+    temporary, text_file, users,
 };
 use crate::object::span;
 use crate::object::text::Syntax;
@@ -126,6 +126,9 @@ pub fn load(
     }
     let mut drives =
         minio::drives::apply(&given.directories, environment, &mut config, &mut origins)?;
+    if added.temporary {
+        temporary::apply(&mut config, &origins)?;
+    }
     drives.accept_data_loss =
         given.accept_data_loss || is_on(environment, ACCEPT_DATA_LOSS, "accept-data-loss")?;
     if config.role == ServerRole::Node {

@@ -116,6 +116,11 @@ pub trait Disk: Send + Sync + 'static {
     fn mirror_copies(&self, _path: &Path) -> Option<Vec<PathBuf>> {
         None
     }
+    /// Whether the files exist only in this process.
+    #[doc(hidden)]
+    fn is_in_memory(&self) -> bool {
+        false
+    }
 }
 
 /// An open file. All offsets and lengths in bytes.

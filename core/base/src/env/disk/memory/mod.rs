@@ -1,5 +1,5 @@
-//! An in-memory file system for a node that persists nothing: a gateway, or a node that reads a
-//! data directory without changing it.
+//! An in-memory file system for a node that persists nothing: a gateway, a temporary server, or a
+//! node that reads a data directory without changing it.
 //!
 //! It behaves like Linux as far as the core can observe. Space that is allocated but never written
 //! takes no memory.
@@ -173,6 +173,10 @@ impl Disk for MemoryDisk {
         let file = || Node::File(Arc::default());
         nodes.entry(path.to_owned()).or_insert_with(file);
         Ok(Box::new(Locked))
+    }
+
+    fn is_in_memory(&self) -> bool {
+        true
     }
 }
 
