@@ -66,7 +66,8 @@ pub(super) async fn tidy(audit: &Audit, keep: AuditRetention) -> Result<(), KvEr
     // Without a trusted time, only the size limit applies.
     let now_ms = store.kv().clock().trusted_ms().unwrap_or(0);
     let oldest_ms = now_ms.saturating_sub(keep.days * DAY_MS);
-    let mut bytes = store.kv().usage(&bucket).await?.bytes;
+    let all_bytes = store.kv().usage(&bucket).await?.bytes;
+    let mut bytes = all_bytes.saturating_sub(other_bytes(store, &bucket).await?);
     loop {
         let mut leaving = Vec::new();
         for version in page(store, &bucket, Bytes::new(), 1_000).await? {
@@ -102,6 +103,20 @@ pub(super) async fn tidy(audit: &Audit, keep: AuditRetention) -> Result<(), KvEr
             let (which, anyway) = (VersionSelector::Current, Conditions::default());
             kv.delete(&bucket, name.key(), which, anyway).await?;
         }
+    }
+}
+
+/// The size of the bucket's other objects, such as usage records. Their keys sort after the trail's,
+/// which begin with a digit.
+async fn other_bytes(store: &GatewayStore, bucket: &Bucket) -> Result<u64, KvError> {
+    let (mut bytes, mut after) = (0, Bytes::from_static(b":"));
+    loop {
+        let versions = page(store, bucket, after, 1_000).await?;
+        let Some(last) = versions.last() else {
+            return Ok(bytes);
+        };
+        after = last.key.clone();
+        bytes += versions.iter().map(|one| one.new.size).sum::<u64>();
     }
 }
 

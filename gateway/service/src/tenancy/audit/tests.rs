@@ -203,6 +203,24 @@ async fn chain_continues_after_all_its_objects_expired() {
     assert_eq!(audit.verify().await.unwrap().problems.len(), 1);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn usage_records_do_not_count_toward_the_size_limit() {
+    let world = World::start().await;
+    let audit = world.record("one").await;
+    let bucket = audit.bucket().await.unwrap().unwrap();
+    let (key, record) = ("usage/traffic/2027-01-31".into(), vec![0_u8; 20_000].into());
+    let (store, anyway) = (&audit.inner.store, Conditions::default());
+    let put = objects::put(store, &bucket, key, record, "etag", anyway);
+    put.await.unwrap();
+    for (bytes, remaining) in [(10_000, 1), (0, 0)] {
+        let keep = AuditRetention { days: 1, bytes };
+        retention::tidy(&audit, keep).await.unwrap();
+        assert_eq!(audit.verify().await.unwrap().objects, remaining);
+    }
+    let last = objects(&audit).await.pop().unwrap();
+    assert_eq!(last.key, "usage/traffic/2027-01-31");
+}
+
 /// A bit of the newest object has flipped on a single node's disk. Later events must still be
 /// recorded.
 #[tokio::test(flavor = "multi_thread")]
