@@ -25,7 +25,12 @@ GROWTH, TOLERANCE = 10, 1.5
 # A scenario gets another batch of rounds as long as one of its calls is over the limit.
 ROUNDS, BATCHES = 5, 4
 # Calls to which no item is unrelated.
-WHOLE_STORE = {"auditVerify": "checks every record", "usageHistory": "adds up all tenants", "minio:Info": "counts all buckets"}
+WHOLE_STORE = {
+    "auditVerify": "checks every record",
+    "usageHistory": "adds up all tenants",
+    "metering": "adds up all tenants",
+    "minio:Info": "counts all buckets",
+}
 
 
 def routed_operations(node: Node) -> set[str]:

@@ -273,6 +273,7 @@ def status(call: Store) -> None:
     call("", "PUT /data/status", "value")
     call("status after a write", "GET status")
     call("usageHistory", "GET usage/history")
+    call("metering", "GET metering")
     call("explainRequest", f"GET requests/{call('', 'GET /data/missing', status=404).headers['x-amz-request-id']}")
 
 

@@ -255,6 +255,7 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("POST", "/admin/v1/replication/demo/dismiss"),
         ("GET", "/admin/v1/usage"),
         ("GET", "/admin/v1/usage/history"),
+        ("GET", "/admin/v1/metering"),
         ("PUT", "/admin/v1/quotas/buckets/demo?bytes=1000000"),
         ("GET", "/admin/v1/quotas/buckets/demo"),
         ("DELETE", "/admin/v1/quotas/buckets/demo"),

@@ -16,7 +16,7 @@ use minikv_model::auth::action::Action;
 use minikv_model::auth::caller::{Caller, RequestFacts};
 use minikv_model::object::import::ImportRequest;
 use minikv_service::ops::OpError;
-use minikv_service::store::payload::Payload;
+use minikv_service::store::payload::{Payload, UploadProgress};
 use parking_lot::Mutex;
 use s3s::{S3Error, S3Request, s3_error};
 
@@ -38,6 +38,7 @@ pub struct S3Call {
     /// The XML body, for elements that s3s's types do not have.
     pub document: Bytes,
     payload: Mutex<Option<Payload>>,
+    progress: OnceLock<Arc<UploadProgress>>,
     outcome: Mutex<ResponseOverrides>,
     route: OnceLock<Route>,
     import: OnceLock<Box<ImportRequest>>,
@@ -63,6 +64,7 @@ impl S3Call {
             bucket_in_host: false,
             document: Bytes::new(),
             payload: Mutex::new(payload),
+            progress: OnceLock::new(),
             outcome: Mutex::default(),
             route: OnceLock::new(),
             import: OnceLock::new(),
@@ -85,7 +87,15 @@ impl S3Call {
     /// Takes the body of the object.
     pub fn take_payload(&self) -> Payload {
         let payload = self.payload.lock().take();
-        payload.unwrap_or_else(|| Payload::from_pieces([]))
+        let mut payload = payload.unwrap_or_else(|| Payload::from_pieces([]));
+        self.progress.get_or_init(|| payload.track());
+        payload
+    }
+
+    /// The bytes of the body that count toward the tenant's usage.
+    pub(super) fn uploaded_bytes(&self, has_succeeded: bool) -> u64 {
+        let progress = self.progress.get();
+        progress.map_or(0, |progress| progress.billable_bytes(has_succeeded))
     }
 
     /// Sets the error to respond with. The returned `S3Error` is only a placeholder that ends the

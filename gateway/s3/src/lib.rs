@@ -43,6 +43,7 @@ mod listen;
 mod listings;
 mod lock;
 pub mod long_copy;
+mod metering;
 mod minio;
 pub mod minio_admin;
 mod notification;

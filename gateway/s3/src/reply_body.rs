@@ -10,10 +10,11 @@ use bytes::Bytes;
 use futures::StreamExt;
 use http_body::{Body, Frame, SizeHint};
 use minikv_service::store::{ContentBytes, KvError};
+use minikv_service::tenancy::metering::{TenantMeter, TrafficCounts};
 
 use super::request_body::StdError;
 
-pub struct ReplyBody(Kind);
+pub struct ReplyBody(Kind, Option<TenantMeter>);
 
 enum Kind {
     Bytes(Bytes),
@@ -27,43 +28,44 @@ enum Kind {
 
 impl ReplyBody {
     pub fn empty() -> ReplyBody {
-        ReplyBody(Kind::Bytes(Bytes::new()))
+        ReplyBody::from(Bytes::new())
     }
 
     /// The body of a response that s3s wrote.
     pub fn wire(body: s3s::Body) -> ReplyBody {
         match body.bytes() {
-            Some(bytes) => ReplyBody(Kind::Bytes(bytes)),
-            None => ReplyBody(Kind::Wire(Box::new(body))),
+            Some(bytes) => ReplyBody::from(bytes),
+            None => ReplyBody(Kind::Wire(Box::new(body)), None),
         }
+    }
+
+    /// Counts the bytes as the connection takes them.
+    pub(super) fn count_with(&mut self, meter: TenantMeter) {
+        self.1 = Some(meter);
     }
 }
 
 impl From<Bytes> for ReplyBody {
     fn from(bytes: Bytes) -> ReplyBody {
-        ReplyBody(Kind::Bytes(bytes))
+        ReplyBody(Kind::Bytes(bytes), None)
     }
 }
 
 impl From<ContentBytes> for ReplyBody {
     fn from(content: ContentBytes) -> ReplyBody {
         match content {
-            ContentBytes::Bytes(bytes) => ReplyBody(Kind::Bytes(bytes)),
-            ContentBytes::Stream { first, rest, len } => ReplyBody(Kind::Stream {
-                first: Some(first),
-                rest,
-                left: len,
-            }),
+            ContentBytes::Bytes(bytes) => ReplyBody::from(bytes),
+            ContentBytes::Stream { first, rest, len } => {
+                let (first, left) = (Some(first), len);
+                ReplyBody(Kind::Stream { first, rest, left }, None)
+            }
         }
     }
 }
 
-impl Body for ReplyBody {
-    type Data = Bytes;
-    type Error = StdError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
+impl ReplyBody {
+    fn poll_content(
+        &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
         let next = match &mut self.0 {
@@ -93,6 +95,23 @@ impl Body for ReplyBody {
             }
             None => Err("the content is shorter than its recorded size".into()),
         }))
+    }
+}
+
+impl Body for ReplyBody {
+    type Data = Bytes;
+    type Error = StdError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
+        let next = ready!(self.poll_content(cx));
+        if let (Some(meter), Some(Ok(frame))) = (&self.1, &next) {
+            let len = frame.data_ref().map_or(0, Bytes::len);
+            meter.count(TrafficCounts::sent(len as u64));
+        }
+        Poll::Ready(next)
     }
 
     fn is_end_stream(&self) -> bool {

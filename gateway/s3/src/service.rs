@@ -30,6 +30,7 @@ use super::host::Hosts;
 use super::import;
 use super::listen;
 use super::long_copy::{self, LateOutcome};
+use super::metering;
 use super::minio;
 use super::minio_admin;
 use super::post_object;
@@ -340,6 +341,7 @@ impl S3Service {
                 Response::from_parts(parts, outcome.body.unwrap_or_else(|| ReplyBody::wire(body)))
             }
         };
+        metering::count(&self.inner.ctx, &call, &who, &mut response);
         response.extensions_mut().insert(who);
         (response, call.operation())
     }

@@ -63,6 +63,7 @@ impl Workers {
         follow_configuration(store, services, certificate, inputs).await?;
         follow_key_ring(store, services);
         follow_rate_limits(operations, &store.node.kv());
+        operations.metering().clone().start();
         let usage = UsageSampler::new(operations.clone(), services.metrics.clone(), store.files());
         tokio::spawn(usage.clone().run());
         let last_used = LastUsed::start(
@@ -89,7 +90,7 @@ impl Workers {
         // Run concurrently, because without a majority each would wait for its full timeout.
         let _ = join5(
             services.requests.stop(TRACES_TIMEOUT),
-            audit,
+            join(audit, operations.metering().stop()),
             timeout(
                 LAST_USED_TIMEOUT,
                 join(self.last_used.write(), self.usage.stop()),

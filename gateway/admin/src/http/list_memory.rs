@@ -18,9 +18,10 @@ use minikv_service::tenancy::page_memory::until_sent;
 use super::access::Administrator;
 use super::{HttpState, refusal};
 
-/// Lists of settings that tenants cannot create.
-const SETTINGS: [&str; 4] = [
+/// Lists of items that tenants cannot create.
+const UNPAGED: [&str; 5] = [
     "/admin/v1/identity-providers",
+    "/admin/v1/metering",
     "/admin/v1/rate-limits",
     "/admin/v1/sites",
     "/admin/v1/targets",
@@ -50,7 +51,7 @@ pub(super) async fn limit(
     next: Next,
 ) -> Result<Response, Response> {
     let is_list = matches!(*request.method(), Method::GET | Method::HEAD)
-        && SETTINGS.contains(&request.uri().path());
+        && UNPAGED.contains(&request.uri().path());
     let Some(by) = request
         .extensions()
         .get::<Administrator>()

@@ -44,6 +44,7 @@ mod into_route;
 mod list_memory;
 mod lists;
 pub mod maintenance;
+pub mod metering;
 pub mod metrics;
 pub mod node_name;
 pub mod openapi;

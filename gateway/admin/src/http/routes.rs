@@ -25,6 +25,7 @@ use minikv_service::tenancy::audit::search::{AuditRecords, Search};
 use minikv_service::tenancy::audit::verify::Verified;
 use minikv_service::tenancy::identity::bucket_grants::BucketGrant;
 use minikv_service::tenancy::identity::list::PolicyDocument;
+use minikv_service::tenancy::metering::MeteringReport;
 use serde_json::{Map, Value};
 
 use super::actions::Permission::{
@@ -39,7 +40,7 @@ use super::paths::{
 use super::{
     HttpState, answer, audit, backup_history, backup_record, backups, bucket_grants,
     bucket_snapshots, buckets, clock, cluster, declared, drives, explain, gateways, groups, health,
-    identity, kv, lists, maintenance, metrics, openapi, point_in_time, providers, quotas,
+    identity, kv, lists, maintenance, metering, metrics, openapi, point_in_time, providers, quotas,
     rate_limits, rebalance, recover, replication, requests, sites, standby_record, standbys,
     status, summary, targets, traffic, whoami,
 };
@@ -389,6 +390,9 @@ pub static ROUTES: &[Route] = routes! {
     GET "/admin/v1/usage/history" => quotas::history, Policy(ReadUsage), All,
         operation("usageHistory", "Get the usage history of recent weeks")
             .query::<quotas::HistoryOf>().answers::<quotas::UsageHistory>().or(&[404]);
+    GET metering::ROUTE => metering::report, Policy(ReadUsage), All,
+        operation("metering", "Get the storage, traffic and requests of tenants in a month")
+            .query::<metering::MeteringQuery>().answers::<MeteringReport>().or(&[404, 409]);
 
     GET "/admin/v1/quotas/{kind}/{name}" => quotas::get, Policy(ReadUsage), All,
         operation("quota", "Get the usage and quota of a tenant or bucket")

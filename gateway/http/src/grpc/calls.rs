@@ -12,6 +12,7 @@ use minikv_proto::kv::{
 };
 use minikv_service::kv::{self, KeyName, KvCallError, KvErrorKind};
 use minikv_service::ops;
+use minikv_service::tenancy::metering::TrafficCounts;
 use minikv_service::tenancy::request_memory::MemoryNeed;
 
 use super::message::{checks, headers, outcome, replaces, revision, ttl, writes};
@@ -54,7 +55,10 @@ pub async fn get(call: Call, asked: GetRequest) -> Done<Response<Body>> {
                     .await
                     .map_err(KvCallError::from)?;
             }
-            (found.head.clone(), found.collect(&name).await?, ttl)
+            let (head, value) = (found.head.clone(), found.collect(&name).await?);
+            let counts = TrafficCounts::read(size);
+            call.ops().meter().count(&call.caller, counts);
+            (head, value, ttl)
         }
     };
     let message = GetResponse {

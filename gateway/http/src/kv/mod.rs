@@ -187,7 +187,8 @@ pub async fn get(State(state): State<Arc<HttpState>>, request: Request) -> Respo
             let (head, ttl) = kv::head_with_ttl(call.ops(), caller, get).await?;
             (head_of(&head), ttl)
         } else {
-            let (value, ttl) = kv::get_with_ttl(call.ops(), caller, get).await?;
+            let (mut value, ttl) = kv::get_with_ttl(call.ops(), caller, get).await?;
+            value.content = call.ops().meter().count_download(caller, value.content);
             (found(value), ttl)
         };
         if let Some(ttl) = ttl {

@@ -10,6 +10,7 @@ use minikv_model::object::record::ObjectRecord;
 use super::{Get, KeyName, KvCallError, KvErrorKind, KvItem, KvValue};
 use crate::ops::{Batch, MAX_VALUE_BYTES, OpContext, PlainValues, PreparedGet};
 use crate::store::{Revision, Version};
+use crate::tenancy::metering::TrafficCounts;
 use crate::tenancy::request_memory::MemoryNeed;
 
 /// Maximum keys per call.
@@ -60,7 +61,11 @@ pub async fn several(
         .iter()
         .map(|name| (name.bucket.as_str(), name.key.as_str()));
     let known = match batch.get_plain(keys.collect(), most).await {
-        PlainValues::All(values) => return Ok(names.into_iter().zip(values).map(item).collect()),
+        PlainValues::All(values) => {
+            let items: Vec<_> = names.into_iter().zip(values).map(item).collect();
+            count(ctx, caller, &items);
+            return Ok(items);
+        }
         PlainValues::Unhandled(known) => known,
     };
     let len = match &known {
@@ -92,7 +97,16 @@ pub async fn several(
     while let Some(read) = reads.next().await {
         items.push(read?);
     }
+    count(ctx, caller, &items);
     Ok(items)
+}
+
+fn count(ctx: &OpContext, caller: &Caller, items: &[Option<KvItem>]) {
+    let reads = items.iter().flatten().map(|item| {
+        let len = item.value.as_ref().map_or(0, Bytes::len);
+        (&*item.name.bucket, TrafficCounts::read(len as u64))
+    });
+    ctx.meter().count_keys(caller, reads);
 }
 
 /// The most that is returned for this version.

@@ -8,6 +8,7 @@ use super::{KeyName, KvCallError};
 use crate::ops::{self, OpContext, OpError, RangeLine, RangeObjects, RangeStart};
 use crate::store::Revision;
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::metering::TrafficCounts;
 
 /// The default page size.
 const USUAL_PAGE: u32 = 100;
@@ -78,6 +79,9 @@ pub async fn range(ctx: &OpContext, caller: &Caller, range: Range) -> Result<Pag
             .fix("send it with the same bucket and prefix as the page that returned it"),
         error => KvCallError::of(error, &format_args!("bucket {}", range.bucket)),
     })?;
+    let values = reply.lines.iter().filter_map(|line| line.value.as_ref());
+    let counts = TrafficCounts::read(values.map(|value| value.len() as u64).sum());
+    ctx.meter().count(caller, counts);
     let item = |line: RangeLine| KvItem {
         name: KeyName {
             bucket: range.bucket.clone(),

@@ -9,6 +9,7 @@ use minikv_model::object::record::ContentHeaders;
 use super::{CurrentKeyState, KeyName, KvCallError, KvErrorKind};
 use crate::ops::{self, GetObject, GetReply, ObjectHead, OpContext, OpError, Validator, WithTtl};
 use crate::store::{ContentBytes, Revision};
+use crate::tenancy::metering::TrafficCounts;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Get {
@@ -96,6 +97,7 @@ pub async fn get(ctx: &OpContext, caller: &Caller, get: Get) -> Result<KvValue, 
     Ok(get_with_ttl(ctx, caller, get).await?.0)
 }
 
+/// The caller counts the read (`Meter`), because only it knows how much of the value is sent.
 pub async fn get_with_ttl(
     ctx: &OpContext,
     caller: &Caller,
@@ -122,7 +124,10 @@ pub async fn head_with_ttl(
     let caller = &caller.saying(CallParams::default());
     let name = get.name.clone();
     match ops::head_with_ttl(ctx, caller, get.call()).await {
-        Ok((head, ttl)) => Ok((KvMetadata::of(head.reply), ttl)),
+        Ok((head, ttl)) => {
+            ctx.meter().count(caller, TrafficCounts::read(0));
+            Ok((KvMetadata::of(head.reply), ttl))
+        }
         Err(error) => Err(refused(ctx, caller, &name, error.into()).await),
     }
 }
@@ -131,6 +136,7 @@ async fn refused(ctx: &OpContext, caller: &Caller, name: &KeyName, error: OpErro
     match error {
         OpError::NotModified { etag, .. } => match Revision::parse(&etag) {
             Some(revision) => {
+                ctx.meter().count(caller, TrafficCounts::read(0));
                 let what = format!("{name} still has revision {revision}");
                 KvCallError::new(KvErrorKind::NotModified(revision), what)
             }

@@ -17,12 +17,14 @@ use minikv_model::object::record::ContentHeaders;
 
 use super::default_bucket::create_kv;
 use super::read::failed_condition;
+use super::write::count;
 use super::{Delete, KeyName, KvCallError, KvErrorKind, Put, WritePrecondition, delete, put};
 use crate::ops::{
     self, Batch, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, OpContext, OpError, PlainPut, Transact,
     TransactItem,
 };
 use crate::store::Revision;
+use crate::tenancy::metering::TrafficCounts;
 
 /// Maximum writes per batch.
 pub const MAX_BATCH: usize = 1_000;
@@ -66,6 +68,13 @@ impl Write {
             }),
             _ => None,
         }
+    }
+
+    fn counts(&self) -> TrafficCounts {
+        TrafficCounts::write(match &self.change {
+            KvMutation::Put { value, .. } => value.len() as u64,
+            KvMutation::Delete => 0,
+        })
     }
 
     /// The write as a standalone put. `None` for a delete.
@@ -136,7 +145,10 @@ pub async fn transact(
         done = ops::transact(ctx, caller, request()).await;
     }
     let failed = match done {
-        Ok(revisions) => return Ok(revisions),
+        Ok(revisions) => {
+            count_transaction(ctx, caller, checks, writes);
+            return Ok(revisions);
+        }
         Err(failed) => failed,
     };
     let name = match failed.item {
@@ -153,6 +165,31 @@ pub async fn transact(
         item: failed.item,
         refused,
     })
+}
+
+fn count_transaction(ctx: &OpContext, caller: &Caller, checks: &[Check], writes: &[Write]) {
+    let checks = checks
+        .iter()
+        .map(|check| (&*check.name.bucket, TrafficCounts::read(0)));
+    let writes = writes
+        .iter()
+        .map(|write| (&*write.name.bucket, write.counts()));
+    ctx.meter().count_keys(caller, checks.chain(writes));
+}
+
+/// Counts the writes that have succeeded so far.
+fn count_batch(
+    ctx: &OpContext,
+    caller: &Caller,
+    writes: &[Write],
+    results: &[Option<KvWriteResult>],
+) {
+    let done = writes
+        .iter()
+        .zip(results)
+        .filter(|(_, result)| matches!(result, Some(Ok(_))));
+    let done = done.map(|(write, _)| (&*write.name.bucket, write.counts()));
+    ctx.meter().count_keys(caller, done);
 }
 
 fn key_check(check: &Check) -> KeyCheck {
@@ -223,6 +260,7 @@ pub async fn batch(
         let failed = |error| KvCallError::of(error, &writes[number].name);
         results[number] = Some(result.map(Some).map_err(failed));
     }
+    count_batch(ctx, caller, writes, &results);
     let mut others = FuturesUnordered::new();
     for numbers in by_key {
         if results[numbers[0]].is_none() {
@@ -264,6 +302,9 @@ async fn one(ctx: &OpContext, caller: &Caller, batch: &Batch<'_>, write: &Write)
             deleted.map(|reply| reply.revision)
         }
     };
+    if written.is_ok() {
+        count(ctx, caller, name, write.counts());
+    }
     match written {
         Err(OpError::NoSuchBucket { .. }) => Box::pin(without_bucket(ctx, caller, write)).await,
         written => written.map_err(|error| KvCallError::of(error, name)),

@@ -20,6 +20,7 @@ use super::{KeyName, KvCallError};
 use crate::ops::{self, DeleteObject, OpContext, OpError, PutObject, RenewObject};
 use crate::store::payload::{Loan, Payload};
 use crate::store::{self, Lock, Revision};
+use crate::tenancy::metering::TrafficCounts;
 
 /// The precondition on a key's current state for a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -134,6 +135,7 @@ impl Put {
 /// Returns the key's new revision. The first write to bucket `kv` creates that bucket.
 pub async fn put(ctx: &OpContext, caller: &Caller, mut put: Put) -> Result<Revision, KvCallError> {
     let caller = &caller.saying(put.replaces.said());
+    let progress = put.payload.track();
     let payload = std::mem::replace(&mut put.payload, Payload::from_pieces([]));
     let (payload, loan) = match put.name.bucket == KV_BUCKET {
         true => {
@@ -150,6 +152,11 @@ pub async fn put(ctx: &OpContext, caller: &Caller, mut put: Put) -> Result<Revis
         }
         (written, _) => written,
     };
+    let counts = TrafficCounts {
+        writes: written.is_ok().into(),
+        ..TrafficCounts::received(progress.billable_bytes(written.is_ok()))
+    };
+    count(ctx, caller, &put.name, counts);
     match written {
         Ok(reply) => Ok(reply.revision),
         Err(error) => Err(refused(ctx, caller, &put.name, put.replaces, error).await),
@@ -178,7 +185,10 @@ pub async fn renew(
         ttl: renew.ttl,
     };
     match ops::renew_object(ctx, caller, call).await {
-        Ok(revision) => Ok(revision),
+        Ok(revision) => {
+            count(ctx, caller, &renew.name, TrafficCounts::write(0));
+            Ok(revision)
+        }
         Err(error) => Err(refused(ctx, caller, &renew.name, renew.replaces, error).await),
     }
 }
@@ -204,7 +214,10 @@ pub async fn delete(
         ..DeleteObject::default()
     };
     match ops::delete_object(ctx, caller, call).await {
-        Ok(reply) => Ok(reply.revision),
+        Ok(reply) => {
+            count(ctx, caller, &delete.name, TrafficCounts::write(0));
+            Ok(reply.revision)
+        }
         // The first PUT creates this bucket. Until then it is treated as empty.
         Err(OpError::NoSuchBucket { bucket })
             if (bucket == KV_BUCKET || bucket == ops::private_default_bucket(caller))
@@ -214,6 +227,11 @@ pub async fn delete(
         }
         Err(error) => Err(refused(ctx, caller, &delete.name, delete.replaces, error).await),
     }
+}
+
+/// The write may be one of a batch, whose buckets can have several owners.
+pub(super) fn count(ctx: &OpContext, caller: &Caller, name: &KeyName, counts: TrafficCounts) {
+    ctx.meter().count_keys(caller, [(&*name.bucket, counts)]);
 }
 
 pub(super) async fn refused(

@@ -187,6 +187,7 @@ use crate::outbound::Outbound;
 use crate::store::{Credentials, GatewayStore};
 use crate::tenancy::identity::{Identities, SharedRing};
 use crate::tenancy::memory_pool::Reservation;
+use crate::tenancy::metering::{Meter, Metering};
 use crate::tenancy::page_memory::PageMemory;
 use crate::tenancy::rates::{RateLimits, Rates};
 
@@ -218,6 +219,7 @@ struct Inner {
     outbound: Outbound,
     replications: replication::Replications,
     pages: PageMemory,
+    metering: Arc<Metering>,
     s3_url: RwLock<Option<String>>,
 }
 
@@ -237,6 +239,7 @@ impl OpContext {
         OpContext {
             inner: Arc::new(Inner {
                 federation: Federation::new(store.kv().clone(), identities.clone()),
+                metering: Arc::new(Metering::new(store.clone())),
                 vault: GuardedStore::new(store),
                 keys,
                 tokens,
@@ -298,6 +301,18 @@ impl OpContext {
     /// The request rate limits.
     pub fn rates(&self) -> &Rates {
         &self.rates
+    }
+
+    /// Counts the requests of clients.
+    #[doc(hidden)]
+    pub fn meter(&self) -> &Meter {
+        self.inner.metering.meter()
+    }
+
+    /// Stores and reports those counts.
+    #[doc(hidden)]
+    pub fn metering(&self) -> &Arc<Metering> {
+        &self.inner.metering
     }
 
     /// Sets the region. With `Some`, requests signed for another region are rejected.

@@ -20,6 +20,7 @@ use crate::ops::version::record_of;
 use crate::ops::{MAX_VALUE_BYTES, ObjectWatch, OpContext, OpError};
 use crate::store::{Bucket, Revision, Version};
 use crate::tenancy::memory_pool::Reservation;
+use crate::tenancy::metering::TrafficCounts;
 
 /// The limit on the values in a page, unless it has only one.
 const PAGE_BYTES: u64 = 128 << 10;
@@ -128,7 +129,10 @@ impl ValueReader {
             .map(|value| read_one(ctx, &bucket, value))
             .collect();
         let reads = stream::iter(reads).buffered(PARALLEL_READS);
-        Ok((reads.try_collect().await?, memory))
+        let values: Vec<Option<Bytes>> = reads.try_collect().await?;
+        let len: usize = values.iter().flatten().map(Bytes::len).sum();
+        ctx.meter().count(&caller, TrafficCounts::sent(len as u64));
+        Ok((values, memory))
     }
 
     /// Shortens the page. If no memory becomes available, also drops its larger values.

@@ -5,7 +5,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
 use minikv_cluster::kv::KvError;
@@ -58,6 +59,37 @@ pub struct Payload {
     pub len: Option<u64>,
     /// Checksums that the client sent.
     pub claims: Claims,
+    progress: Option<Arc<UploadProgress>>,
+}
+
+/// How much of a payload has been read. Nothing is read before the request is authorized.
+#[derive(Default)]
+pub struct UploadProgress {
+    received: AtomicU64,
+    is_interrupted: AtomicBool,
+}
+
+impl UploadProgress {
+    /// The bytes received, or 0 if the server rejected the upload or failed.
+    pub fn billable_bytes(&self, has_succeeded: bool) -> u64 {
+        if has_succeeded || self.is_interrupted.load(Ordering::Relaxed) {
+            return self.received.load(Ordering::Relaxed);
+        }
+        0
+    }
+
+    fn record(&self, piece: &Result<Bytes, PayloadError>) {
+        match piece {
+            Ok(bytes) => {
+                let len = bytes.len() as u64;
+                self.received.fetch_add(len, Ordering::Relaxed);
+            }
+            Err(PayloadError::Incomplete | PayloadError::TimedOut | PayloadError::Broken(_)) => {
+                self.is_interrupted.store(true, Ordering::Relaxed);
+            }
+            Err(_) => {}
+        }
+    }
 }
 
 impl Payload {
@@ -67,7 +99,14 @@ impl Payload {
             source: Box::new(source),
             len,
             claims,
+            progress: None,
         }
+    }
+
+    /// Starts to record how much is read.
+    #[doc(hidden)]
+    pub fn track(&mut self) -> Arc<UploadProgress> {
+        self.progress.get_or_insert_default().clone()
     }
 
     pub fn from_bytes(bytes: Bytes) -> Payload {
@@ -95,7 +134,15 @@ impl Payload {
     }
 
     pub async fn next(&mut self) -> Option<Result<Bytes, PayloadError>> {
-        std::future::poll_fn(|cx| self.source.poll_next(cx)).await
+        std::future::poll_fn(|cx| self.poll_piece(cx)).await
+    }
+
+    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, PayloadError>>> {
+        let next = ready!(self.source.poll_next(cx));
+        if let (Some(progress), Some(piece)) = (&self.progress, &next) {
+            progress.record(piece);
+        }
+        Poll::Ready(next)
     }
 
     /// Reads at least `wanted` bytes, or the whole body if it is shorter.
@@ -165,7 +212,7 @@ impl PayloadSource for Lent {
             self.taken = self.loan.take();
         }
         match &mut self.taken {
-            Some(payload) => payload.source.poll_next(cx),
+            Some(payload) => payload.poll_piece(cx),
             None => Poll::Ready(Some(Err(PayloadError::Incomplete))),
         }
     }

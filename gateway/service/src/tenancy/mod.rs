@@ -8,6 +8,7 @@ pub mod bucket;
 pub mod history;
 pub mod identity;
 pub mod memory_pool;
+pub mod metering;
 pub mod page_memory;
 pub mod paging;
 pub mod rates;

@@ -321,8 +321,8 @@ impl Archive {
             while let Err(limited) = self.ctx.rates().take(&self.caller) {
                 clock::sleep(limited.0.min(Duration::from_secs(1))).await;
             }
-            let request = self.request(&key);
-            let object = match ops::get_object(&self.ctx, &self.caller.again(), request).await {
+            let (caller, request) = (self.caller.again(), self.request(&key));
+            let object = match ops::get_object(&self.ctx, &caller, request).await {
                 // Deleted since it was selected.
                 Err(OpError::NoSuchKey { .. }) => continue,
                 object => object?,
@@ -332,7 +332,8 @@ impl Archive {
                 object.head.size,
                 object.head.modified_ms / 1_000,
             )?;
-            self.content = (!object.content.is_empty()).then(|| object.content.into_stream());
+            let content = self.ctx.meter().count_download(&caller, object.content);
+            self.content = (!content.is_empty()).then(|| content.into_stream());
         }
         Ok(Some(self.zip.insert(zip).take_output()))
     }

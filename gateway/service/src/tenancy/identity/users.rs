@@ -23,6 +23,7 @@ use super::indexes::{KEYS, KeyOwner};
 use super::list_pages::key_rows;
 use super::rights::Rights;
 use super::{Identities, rows};
+use crate::tenancy::metering;
 use crate::tenancy::paging::TableReader;
 use crate::tenancy::tenant::TenantSettings;
 
@@ -68,6 +69,7 @@ impl Identities {
             return Err(only_own_tenant());
         }
         delete_unused_grants(self, by, name).await?;
+        metering::keep_name(&self.kv, name).await;
         let plan = |view: &IdentityView<'_>| -> Planned<TenantId> {
             let tenant = settled!(tenant(view, by, Some(name))?);
             if tenant.id == DEFAULT_TENANT || name == DEMO_TENANT {
