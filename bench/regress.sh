@@ -5,6 +5,7 @@
 #   bench/regress.sh --recorded BINARY           compare one binary with the counts in bench/instructions.txt, as CI does
 #   bench/regress.sh --record BINARY             update those counts; do so in the commit that changes them, so that increases are visible
 #   bench/regress.sh --users BINARY              the share of a request spent on authorization and quotas, for root and for users with policies
+# With REGRESS_TENANTS=N, the first two forms measure the requests of a tenant's user instead of root's, in a store with N tenants.
 # Exits with 1 if an operation takes over REGRESS_LIMIT percent (default: 3) more instructions than before,
 # or, with --users, if authorization and quotas take more than 10 percent.
 # So that the counts do not depend on the host, the server has one core, one connection and its data in memory, and valgrind presents its own CPU.
@@ -17,7 +18,7 @@ MINIKV_BENCH_DIR=/dev/shm
 source "$(dirname "$0")/shared/shell.sh"
 limit=${REGRESS_LIMIT:-3}
 command -v valgrind >/dev/null || { echo "valgrind is not installed: apt-get install valgrind" >&2; exit 2; }
-[ $# -ge 1 ] || { sed -n '3,7s/^# *//p' bench/regress.sh >&2; exit 2; }
+[ $# -ge 1 ] || { sed -n '3,8s/^# *//p' bench/regress.sh >&2; exit 2; }
 work=$(mktemp -d)
 trap 'clean_up; rm -rf "$work"' EXIT
 
@@ -59,6 +60,7 @@ load() { "$target/release/s3load" --endpoint "http://$s3" --access "$access" --s
 keys() { # CURL-ARGUMENT...: one request for each of 300 keys, on one connection
   curl -sSf --fail-early -u "$access:$secret" "$@" "http://$http/kv/v1/$bucket/keys-$round/[100-399]"
 }
+key_pair() { sed 's/.*"access_key":"\([^"]*\)".*"secret_key":"\([^"]*\)".*/\1:\2/'; }
 s3() { load --count "$times" "$@" --prefix "${prefix:-$round/}"; }
 
 core=$(awk '/^Cpus_allowed_list/ { print $2 + 0 }' /proc/self/status)
@@ -83,8 +85,22 @@ one() { # NAME COUNT COMMAND...: the minimum of four runs, since background work
   echo "$name $least"
 }
 
+# Creates the tenants, and selects the key of a user in the last one.
+become_tenant() { # BINARY
+  local last=tenant-$REGRESS_TENANTS first number
+  for first in $(seq 1 500 "$REGRESS_TENANTS"); do
+    for number in $(seq "$first" $((first + 499 < REGRESS_TENANTS ? first + 499 : REGRESS_TENANTS))); do
+      printf '[[tenants]]\nname = "tenant-%s"\n' "$number"
+    done >"$work/tenants.toml"
+    "$1" apply "$work/tenants.toml" --data-dir "$dir/store" >/dev/null
+  done
+  "$1" user create app --tenant "$last" --policy readwrite --data-dir "$dir/store" >/dev/null
+  IFS=: read -r access secret < <("$1" access-key create --user app --tenant "$last" --json --data-dir "$dir/store" | key_pair)
+}
+
 count() { # BINARY: prints one line per operation, with its instruction count
   start "$1"
+  [ -z "${REGRESS_TENANTS:-}" ] || become_tenant "$1"
   for round in 1 2 3 4; do load --create-bucket --op put --count 300 --prefix "$round/" >/dev/null; done
   one HEAD 300 s3 --op stat --no-preload --objects 300
   one GET 300 s3 --op get --no-preload --objects 300
@@ -118,7 +134,7 @@ JSON
     admin group add "$team" groups >/dev/null
   done
   for policy in readwrite ten groups; do
-    key=$(admin access-key create --user "$policy" --json | sed 's/.*"access_key":"\([^"]*\)","secret_key":"\([^"]*\)".*/\1:\2/')
+    key=$(admin access-key create --user "$policy" --json | key_pair)
     callers="$callers $policy:$key:bench-$policy"
   done
   for caller in $callers; do
