@@ -31,6 +31,7 @@ README = "../README.md"
 PAGES_RUN_ELSEWHERE = {
     "guides/cli-guide.md": "gateway/tests/everyday_commands.rs",
     "operations/key-management.md": "compat-tests/kms/run.py",
+    "guides/invoices.md": "gateway/tests/metering.rs",
     "guides/kv.md": "gateway/tests/kv/manual.rs",
     "operations/snapshots.md": "gateway/tests/bucket_snapshots.rs",
     "guides/websites.md": "gateway/tests/website.rs",

@@ -41,6 +41,7 @@ mod kms;
 mod kv;
 mod lifecycle_kill;
 mod lost_key_files;
+mod metering;
 mod names;
 mod notify;
 mod process;

@@ -67,6 +67,7 @@ mod login;
 mod ls;
 mod maintenance;
 mod man;
+mod monthly_usage;
 mod multipart;
 mod notify_target;
 mod object_listing;

@@ -10,6 +10,7 @@ use super::client::ClientCall;
 use super::client::pages::read_list;
 use super::connection::ConnectionArgs;
 use super::exit::Failure;
+use super::monthly_usage::{self, MonthArgs};
 use super::output::Output;
 use super::status::size;
 
@@ -18,15 +19,21 @@ use super::status::size;
 Examples:
   minikv usage
   minikv usage --json | jq '.tenants[] | {name, bytes}'
+  minikv usage --month 2027-01 --csv
 
 The figures are exact and require no scan, because every write updates them. Quotas use the same figures: bytes include all versions \
 and uploads in progress, and objects include versions, delete markers and open uploads.")]
 pub struct UsageArgs {
     #[command(flatten)]
+    monthly: MonthArgs,
+    #[command(flatten)]
     target: ConnectionArgs,
 }
 
 pub async fn run(args: UsageArgs, output: Output) -> Result<(), Failure> {
+    if let Some(month) = args.monthly.month {
+        return monthly_usage::run(&args.target, month, args.monthly.csv, output).await;
+    }
     let usage = all(&args.target).await?;
     output.answer(|| text(&usage), || json!(usage))
 }

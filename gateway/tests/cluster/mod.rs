@@ -10,7 +10,7 @@ mod disks;
 mod export;
 mod faults;
 mod full_disks;
-mod gateway_role;
+pub mod gateway_role;
 mod healing;
 mod load;
 mod membership;

@@ -42,7 +42,7 @@ impl Client {
         Client::on(stream, origin).await
     }
 
-    async fn on(
+    pub async fn on(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         origin: &str,
     ) -> Client {

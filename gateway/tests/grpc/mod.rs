@@ -4,7 +4,7 @@ use crate::process;
 use crate::process::signed;
 
 mod access;
-mod client;
+pub mod client;
 mod keys;
 mod unauthenticated;
 mod watch;
