@@ -23,6 +23,7 @@
 //!   version 16  imported version IDs and times; broker targets; a key ring protected by a KMS
 //!   version 17  spare stages
 //!   version 18  bucket snapshots
+//!   version 19  suspended tenants
 //! ```
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -45,7 +46,7 @@ impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(18);
+    pub const NEWEST: ClusterVersion = ClusterVersion(19);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -105,6 +106,8 @@ pub const EXTERNAL_KMS: ClusterVersion = ClusterVersion(16);
 pub const SPARE_STAGES: ClusterVersion = ClusterVersion(17);
 /// `Command::BucketSnapshot` needs this version.
 pub const BUCKET_SNAPSHOTS: ClusterVersion = ClusterVersion(18);
+/// Suspending a tenant needs this version. An older build would keep serving the tenant.
+pub const SUSPENSIONS: ClusterVersion = ClusterVersion(19);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
@@ -127,6 +130,7 @@ fn needed_by_released(body: &Body) -> ClusterVersion {
         | Body::PurgeFragments(_) => DRIVES,
         Body::ExpireBatch(_) => EXPIRE_BATCHES,
         Body::GiveUpNodes(_) => ClusterVersion(2),
+        Body::PutOpaque(put) if identity::is_suspension(put) => SUSPENSIONS,
         Body::PutOpaque(put) if put.table == u32::from(identity::TABLE) => identity::VERSION,
         Body::PutOpaque(put) if put.table == u32::from(group_time::TABLE) => TIME_CORRECTIONS,
         Body::PutCredential(put) if put.identity.is_some() => identity::VERSION,

@@ -33,6 +33,13 @@ pub const VERSION: ClusterVersion = ClusterVersion(3);
 pub const SESSION_ROWS: u8 = b's';
 /// The first byte of the keys of users who come from an identity provider.
 pub const EXTERNAL_USER_ROWS: u8 = b'x';
+/// The first byte of the keys of tenants' suspensions.
+pub const SUSPENSION_ROWS: u8 = b't';
+
+/// Whether the entry suspends or resumes a tenant.
+pub fn is_suspension(put: &wire::PutOpaque) -> bool {
+    put.table == u32::from(TABLE) && put.key.first() == Some(&SUSPENSION_ROWS)
+}
 
 /// Whether the entry changes one of the rows that signing in through an identity provider writes.
 pub fn is_sign_in(put: &wire::PutOpaque) -> bool {

@@ -49,9 +49,9 @@ pub use minikv_base::types::*;
 pub use minikv_proto::rates::TenantRates;
 pub use minikv_state::cluster_version::{
     BLOCKED_ENCRYPTION, BUCKET_SNAPSHOTS, ClusterVersion, GROUPS_AND_PROVIDERS, ORIGINS,
-    POLICY_DIALECTS, REPLACES_TAGS, TENANT_DESTINATIONS, TENANT_RATES, WEBSITES,
+    POLICY_DIALECTS, REPLACES_TAGS, SUSPENSIONS, TENANT_DESTINATIONS, TENANT_RATES, WEBSITES,
 };
-pub use minikv_state::identity::{EXTERNAL_USER_ROWS, SESSION_ROWS};
+pub use minikv_state::identity::{EXTERNAL_USER_ROWS, SESSION_ROWS, SUSPENSION_ROWS};
 use minikv_state::read;
 pub use minikv_storage::engine::EngineError;
 pub use small_values::SmallPut;

@@ -67,6 +67,7 @@ pub mod status;
 mod store_metrics;
 pub mod summary;
 pub mod targets;
+pub mod tenants;
 pub mod traced;
 mod traffic;
 pub mod whoami;

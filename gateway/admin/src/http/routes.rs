@@ -20,6 +20,7 @@ use minikv_service::ops::Explained;
 use minikv_service::ops::apply::ApplyOptions;
 use minikv_service::ops::bucket_snapshots::{ListedSnapshot, SnapshotList};
 use minikv_service::ops::point_in_time::{PastFolder, RewindStep};
+use minikv_service::ops::purge_tenant::{PurgePlan, PurgeRequest, PurgeStep};
 use minikv_service::ops::replication::ReplicationChange;
 use minikv_service::tenancy::audit::search::{AuditRecords, Search};
 use minikv_service::tenancy::audit::verify::Verified;
@@ -41,7 +42,7 @@ use super::{
     bucket_snapshots, buckets, clock, cluster, declared, drives, explain, gateways, groups, health,
     identity, kv, lists, maintenance, metrics, openapi, point_in_time, providers, quotas,
     rate_limits, rebalance, recover, replication, requests, sites, standby_record, standbys,
-    status, summary, targets, traffic, whoami,
+    status, summary, targets, tenants, traffic, whoami,
 };
 
 /// The processes that serve a route.
@@ -411,13 +412,28 @@ pub static ROUTES: &[Route] = routes! {
 
     GET TENANTS => lists::tenants, Policy(ManageUsers), All,
         operation("tenants", "List the tenants visible to the caller")
-            .answers::<identity::Tenants>().paged();
+            .answers::<tenants::TenantList>().paged();
     POST TENANTS => identity::create_tenant, Policy(ManageTenants), Nodes,
         operation("createTenant", "Create a tenant")
             .body::<identity::TenantRequest>().answers::<identity::Done>().or(&[409]);
     DELETE "/admin/v1/tenants/{tenant}" => identity::delete_tenant, Policy(ManageTenants), Nodes,
         operation("deleteTenant", "Delete an empty tenant")
             .answers::<identity::Done>().or(&[404, 409]);
+    PUT "/admin/v1/tenants/{tenant}/suspension" => tenants::suspend, Policy(ManageTenants), Nodes,
+        operation("suspendTenant", "Deny all requests, or all writes, by a tenant and to its buckets")
+            .body::<tenants::SuspensionRequest>().answers::<tenants::TenantSuspension>()
+            .or(&[404, 409]);
+    DELETE "/admin/v1/tenants/{tenant}/suspension" => tenants::resume, Policy(ManageTenants), Nodes,
+        operation("resumeTenant", "End a tenant's suspension")
+            .answers::<tenants::TenantSuspension>().or(&[404, 409]);
+    // Only root can delete the objects of another tenant.
+    GET "/admin/v1/tenants/{tenant}/purge" => tenants::plan, Root, Nodes,
+        operation("purgePlan", "Show what the purge of a suspended tenant would delete")
+            .answers::<PurgePlan>().or(&[404, 409]);
+    POST "/admin/v1/tenants/{tenant}/purge" => tenants::purge, Root, Nodes,
+        operation("purgeTenant",
+            "Delete a suspended tenant's data for about two seconds, and the tenant once it is empty")
+            .body::<PurgeRequest>().answers::<PurgeStep>().or(&[404, 409]);
 
     GET USERS => lists::users, Policy(ManageUsers), All,
         operation("users", "List users, without their keys")

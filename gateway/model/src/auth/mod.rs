@@ -30,4 +30,5 @@ pub mod request_buckets;
 pub mod session;
 pub mod signature_v2;
 pub mod signature_v4;
+pub mod suspension;
 pub mod usable;

@@ -13,7 +13,7 @@ use crate::tenancy::bucket::BucketRef;
 pub const MAX_KEYS: usize = 1_000;
 /// Concurrent deletes per call if each needs its own entry: enough to share fsyncs, but few enough
 /// not to starve other calls.
-const AT_ONCE: usize = 64;
+pub(super) const AT_ONCE: usize = 64;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DeleteObjects {

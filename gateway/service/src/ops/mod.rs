@@ -58,6 +58,7 @@ mod plain_values;
 pub mod point_in_time;
 mod prepare_import;
 mod public_access;
+pub mod purge_tenant;
 mod put_object;
 mod put_object_tagging;
 mod quotas;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::change::{ChangeError, scope, tenant};
 use super::rights::Rights;
+use super::suspensions::SuspensionLine;
 use super::{Identities, PolicyText, policy_text};
 use crate::tenancy::tenant::is_system;
 
@@ -25,6 +26,15 @@ pub struct TenantLine {
     pub account: String,
     pub users: usize,
     pub created: String,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Tenant")]
+pub struct ListedTenant {
+    #[serde(flatten)]
+    pub line: TenantLine,
+    /// Null unless the tenant is suspended.
+    pub suspension: Option<SuspensionLine>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -198,7 +208,8 @@ impl Identities {
 
     /// Sorted by ID.
     pub async fn tenants(&self, by: Rights<'_>) -> Result<Vec<TenantLine>, ChangeError> {
-        Ok(self.tenant_page(ListQuery::whole(by, None)).await?.items)
+        let page = self.tenant_page(ListQuery::whole(by, None)).await?;
+        Ok(page.map(|tenant| tenant.line).items)
     }
 
     /// Sorted by tenant and name.

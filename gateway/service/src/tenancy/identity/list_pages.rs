@@ -17,17 +17,18 @@ use minikv_model::auth::principal::{DEFAULT_TENANT, account_number};
 use minikv_model::object::dates;
 use serde::de::DeserializeOwned;
 
-use super::Identities;
 use super::change::{ChangeError, Delegation, parse};
 use super::groups::GroupLine;
 use super::indexes::{self, EXTERNAL_USERS, GROUPS, KEYS, KeyOwner, SESSIONS, USERS};
 use super::list::{
-    KeyLine, ListHint, ListQuery, Listed, Names, PolicyLine, TenantLine, UserLine, only,
+    KeyLine, ListHint, ListQuery, Listed, ListedTenant, Names, PolicyLine, TenantLine, UserLine,
+    only,
 };
 use super::minio_attachments::follow;
 use super::permissions::StoredUser;
 use super::rows::{self, ALL_TENANTS, Group, Key, PolicyRow, ROOT_USER, User};
 use super::sign_in::SessionLine;
+use super::{Identities, suspensions};
 use crate::tenancy::paging::{self, TableReader};
 use crate::tenancy::tenant::is_system;
 
@@ -103,13 +104,20 @@ fn member_bytes(name: &str) -> usize {
 
 #[doc(hidden)]
 impl Identities {
-    pub async fn tenant_page(&self, query: ListQuery<'_>) -> LinePage<TenantLine> {
+    pub async fn tenant_page(&self, query: ListQuery<'_>) -> LinePage<ListedTenant> {
         let own = (!query.by.all_tenants).then_some(query.by.who.tenant);
-        let look = |view: &IdentityView<'_>| match own {
-            Some(own) => Ok(DirectoryPage::last(Vec::from_iter(view.tenant(own)?))),
-            None => view.tenant_page(&query.window),
+        let look = |view: &IdentityView<'_>| -> Result<_, EngineError> {
+            let page = match own {
+                Some(own) => DirectoryPage::last(Vec::from_iter(view.tenant(own)?)),
+                None => view.tenant_page(&query.window)?,
+            };
+            let mut suspended = BTreeMap::new();
+            for tenant in &page.items {
+                suspended.extend(suspensions::read(view, tenant.id)?.map(|row| (tenant.id, row)));
+            }
+            Ok((page, suspended))
         };
-        let mut page = self.kv.identities(look).await?;
+        let (mut page, suspended) = self.kv.identities(look).await?;
         page.items.retain(|tenant| !is_system(&tenant.name));
         let mut users: BTreeMap<u64, usize> = BTreeMap::new();
         if let (Some(first), Some(last)) = (page.items.first(), page.items.last()) {
@@ -128,11 +136,14 @@ impl Identities {
                 }
             }
         }
-        Ok(page.map(|tenant| TenantLine {
-            account: account_number(tenant.id),
-            users: users.get(&tenant.id.0).copied().unwrap_or(0),
-            created: dates::rfc3339(tenant.created_ms),
-            name: tenant.name,
+        Ok(page.map(|tenant| ListedTenant {
+            suspension: suspended.get(&tenant.id).copied().map(Into::into),
+            line: TenantLine {
+                account: account_number(tenant.id),
+                users: users.get(&tenant.id.0).copied().unwrap_or(0),
+                created: dates::rfc3339(tenant.created_ms),
+                name: tenant.name,
+            },
         }))
     }
 

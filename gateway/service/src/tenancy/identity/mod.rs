@@ -34,6 +34,7 @@ macro_rules! refuse {
 pub mod access_keys;
 pub mod bucket_grants;
 pub mod change;
+pub(crate) mod departure;
 pub mod groups;
 mod indexes;
 pub(crate) mod key_counts;
@@ -52,6 +53,7 @@ pub mod sealed;
 pub mod sessions;
 pub mod sign_in;
 pub mod subject;
+pub mod suspensions;
 #[cfg(test)]
 mod tests;
 pub mod users;
@@ -105,6 +107,7 @@ pub struct Identities {
     /// When all keys and markers were last checked for deleted owners.
     swept_ms: Arc<AtomicU64>,
     key_counts: Arc<tokio::sync::Mutex<Arc<key_counts::KeyCounts>>>,
+    suspensions: Arc<RwLock<suspensions::SuspensionCache>>,
 }
 
 /// An access key and its related rows, read from one view. Its policies are not parsed yet.
@@ -132,6 +135,7 @@ impl Identities {
             ring,
             swept_ms: Arc::default(),
             key_counts: Arc::default(),
+            suspensions: Arc::default(),
         }
     }
 

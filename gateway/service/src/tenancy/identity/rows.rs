@@ -8,6 +8,7 @@
 //!   s ACCESS-KEY      sign-in session
 //!   p TENANT NAME     policy
 //!   i NAME            identity provider
+//!   t TENANT          suspension (`suspensions`)
 //!   m POLICY ROW-KEY  marker of an attachment that follows redefinitions (`minio_attachments`)
 //! ```
 //! Rows are JSON. Always true: a row with a field that this build does not know is unreadable, and

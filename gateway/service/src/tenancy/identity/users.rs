@@ -18,6 +18,7 @@ use super::change::{
     ChangeError, Planned, StatusChange, UserRef, bad_name, check_new_name, managed_user,
     may_pass_on, only_own_tenant, tenant, without_duplicates,
 };
+use super::departure::Departing;
 use super::indexes::{KEYS, KeyOwner};
 use super::list_pages::key_rows;
 use super::rights::Rights;
@@ -63,9 +64,22 @@ impl Identities {
     }
 
     pub async fn delete_tenant(&self, by: Rights<'_>, name: &str) -> Result<(), ChangeError> {
+        self.delete_empty_tenant(by, name, None).await
+    }
+
+    /// `departing`: the purge that this completes.
+    pub(crate) async fn delete_empty_tenant(
+        &self,
+        by: Rights<'_>,
+        name: &str,
+        departing: Option<Departing<'_>>,
+    ) -> Result<(), ChangeError> {
         let plan = |view: &IdentityView<'_>| -> Planned<TenantId> {
             if !by.all_tenants {
                 return Ok(Err(only_own_tenant()));
+            }
+            if let Some(departing) = departing {
+                settled!(departing.check(view)?);
             }
             let tenant = settled!(tenant(view, by, Some(name))?);
             if tenant.id == DEFAULT_TENANT || name == DEMO_TENANT {
@@ -78,7 +92,8 @@ impl Identities {
                 refuse!(
                     InUse,
                     "tenant {name} still has {buckets} buckets, {users} users and {policies} policies; delete them first: \
-                     minikv bucket ls, minikv user ls --tenant {name}, minikv policy ls --tenant {name}"
+                     minikv bucket ls, minikv user ls --tenant {name}, minikv policy ls --tenant {name}. \
+                     To delete everything, suspend the tenant and add --purge"
                 );
             }
             if let Some((_, group, _)) = rows::groups(view, Some(tenant.id))?.first() {
@@ -102,6 +117,9 @@ impl Identities {
         // A row that remains has no effect, because tenant IDs are not reused.
         if let Err(error) = self.kv.set_tenant_rates(deleted, Default::default()).await {
             tracing::warn!(%error, tenant = name, "could not remove the rate limits of a deleted tenant");
+        }
+        if let Err(error) = self.remove_suspension(deleted).await {
+            tracing::warn!(%error, tenant = name, "could not remove the suspension of a deleted tenant");
         }
         Ok(())
     }
