@@ -17,6 +17,7 @@ use minikv_model::auth::authenticate::{
 use minikv_model::auth::bearer::{self, Audience};
 use minikv_model::auth::caller::{self as auth, RequestFacts, Transport};
 use minikv_model::auth::principal::{Principal, PrincipalRole};
+use minikv_model::auth::suspension::{AccessKind, Suspended, Suspensions};
 use minikv_model::auth::{absent_headers, canonical, claim};
 use minikv_service::tenancy::identity::{Identities, NotConfirmed};
 use sha2::{Digest, Sha256};
@@ -88,7 +89,12 @@ impl Gate {
                     .ok_or(error)?,
             },
         };
-        let who = self.confirm(&who).await?;
+        let kind = if parts.method.is_safe() {
+            AccessKind::Read
+        } else {
+            AccessKind::Write
+        };
+        let who = self.confirm_for(&who, kind).await?;
         Ok(self.caller(parts, query, who, now))
     }
 
@@ -98,19 +104,31 @@ impl Gate {
         self.tokens.admit(headers, now())
     }
 
-    /// Returns the current state of an authenticated principal.
+    /// Returns the current state of an authenticated principal, unless a suspension forbids it to read.
     #[doc(hidden)]
     pub async fn confirm(&self, who: &Arc<Principal>) -> Result<Arc<Principal>, AccessError> {
+        self.confirm_for(who, AccessKind::Read).await
+    }
+
+    async fn confirm_for(
+        &self,
+        who: &Arc<Principal>,
+        kind: AccessKind,
+    ) -> Result<Arc<Principal>, AccessError> {
         let confirmed = match &self.identities {
-            Some(identities) => identities.confirm_now(who).await,
-            None => Ok(who.clone()),
+            Some(identities) => identities.confirm_with_suspension(who).await,
+            None => Ok((who.clone(), Suspensions::default())),
         };
         let of_console = who.session.as_ref().is_some_and(|own| own.of_console);
-        confirmed.map_err(|error| match error {
+        let (who, suspensions) = confirmed.map_err(|error| match error {
             NotConfirmed::Revoked(_) if of_console => console_token::ended(),
             NotConfirmed::Revoked(_) => ("InvalidAccessKeyId", error.to_string()),
             NotConfirmed::Kv(_) => ("ServiceUnavailable", error.to_string()),
-        })
+        })?;
+        match suspensions.check(&who, kind) {
+            Ok(()) => Ok(who),
+            Err(suspended) => Err((Suspended::CODE, suspended.to_string())),
+        }
     }
 
     #[doc(hidden)]

@@ -59,7 +59,9 @@ pub async fn answer(
     let bucket = bucket_in(&path).ok().map(|bucket| bucket.name);
     let (done, who) = match front::admit(parts, leftover, ctx, hosts, v2, now).await {
         Ok(admitted) => (
-            run(ctx, operation, &path, &admitted.call).await,
+            run(ctx, operation, &path, &admitted.call)
+                .await
+                .map_err(|error| error.naming_suspension(&admitted.call.caller)),
             Some(AuditedCaller::about(&admitted.call.caller, uri, bucket)),
         ),
         Err(error) => (Err(error), None),

@@ -82,7 +82,9 @@ pub async fn answer(
             answer.extensions_mut().insert(UnboundedResponse);
             answer
         }
-        Err(error) => error.render(id, uri.path(), true),
+        Err(error) => error
+            .naming_suspension(&call.caller)
+            .render(id, uri.path(), true),
     };
     let who = AuditedCaller::about(&call.caller, uri, None);
     answer.extensions_mut().insert(who);

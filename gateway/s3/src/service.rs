@@ -296,7 +296,7 @@ impl S3Service {
             let error = if error == WireError::malformed_xml() {
                 request_xml::refused_call(&call)
             } else {
-                error
+                error.naming_suspension(&call.caller)
             };
             // Logging every SlowDown would add to the overload.
             let is_expected =

@@ -20,6 +20,7 @@ use minikv_model::auth::action::Action;
 use minikv_model::auth::caller::Transport;
 use minikv_model::auth::canonical;
 use minikv_model::auth::principal::Principal;
+use minikv_model::auth::suspension::{AccessKind, Suspended};
 use minikv_model::object::name::check_bucket_name;
 use minikv_model::object::website::{PageUrl, Website, WebsiteRedirect};
 use minikv_service::ops::{self, OpContext, OpError};
@@ -128,9 +129,11 @@ impl WebsiteService {
             )
         };
         let bucket = self.bucket_of(host).ok_or_else(no_website)?;
-        let website = ops::published_website(&self.ctx, &bucket)
+        let (website, suspensions) = ops::website_with_suspensions(&self.ctx, &bucket)
             .await?
             .ok_or_else(no_website)?;
+        // A redirect reads no object, so nothing else would deny it.
+        suspensions.check(Principal::nobody(), AccessKind::Read)?;
         let path = canonical::decode(request.uri.path(), false).map_err(invalid_uri)?;
         let (is_tls, _) = Transport::of(&request.extensions, self.hosts.scheme() == "https");
         let url = PageUrl {
@@ -298,8 +301,13 @@ fn error_page(mut error: Page) -> Page {
         .get::<ErrorCode>()
         .map_or("", |code| code.0);
     let id = text(error.headers().get("x-amz-request-id"));
+    let reason = if code == Suspended::CODE {
+        "<p>The account that owns this website is suspended."
+    } else {
+        ""
+    };
     let html = format!(
-        "<!doctype html>\n<html lang=\"en\"><title>{status}</title><h1>{status}</h1><p>Code: {code}<p>Request ID: {id}</html>\n"
+        "<!doctype html>\n<html lang=\"en\"><title>{status}</title><h1>{status}</h1>{reason}<p>Code: {code}<p>Request ID: {id}</html>\n"
     );
     error.headers_mut().insert(
         CONTENT_TYPE,

@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use axum::http::StatusCode;
+use axum::response::Response;
 use minikv_base::ids::TenantId;
 pub(super) use minikv_http::access_error::{AccessError, denied, refused};
 pub use minikv_http::gate::Gate;
@@ -15,6 +17,8 @@ use minikv_model::auth::caller as auth;
 use minikv_model::auth::condition_values::ObjectContext;
 use minikv_model::auth::permit::{AccessTarget, Decision, Reason, decide, permit};
 use minikv_model::auth::principal::{Principal, PrincipalRole};
+use minikv_model::auth::suspension::Suspended;
+use minikv_service::admin_error::refusal;
 use minikv_service::tenancy::identity::access_keys::KeyScope;
 use minikv_service::tenancy::identity::rights::Rights;
 
@@ -49,6 +53,18 @@ impl Administrator {
     /// The tenant that the caller is limited to. `None` means all tenants.
     pub fn only(&self) -> Option<TenantId> {
         (!self.all_tenants).then_some(self.who.tenant)
+    }
+}
+
+/// Replaces a denial whose reason is the suspension of the bucket's tenant with one that says so.
+pub(super) fn naming_suspension(response: Response, caller: &auth::Caller) -> Response {
+    match caller.suspension_denial() {
+        Some(suspended) if response.status() == StatusCode::FORBIDDEN => refusal(
+            StatusCode::FORBIDDEN,
+            Suspended::CODE,
+            &suspended.to_string(),
+        ),
+        _ => response,
     }
 }
 

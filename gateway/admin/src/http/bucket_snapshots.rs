@@ -12,6 +12,7 @@ use minikv_service::tenancy::bucket::BucketRef;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::access::naming_suspension;
 use super::answer;
 use super::identity::AdminContext;
 use super::point_in_time::{admit, failed};
@@ -40,7 +41,10 @@ pub async fn list(
     let caller = admit(&by, &parts).map_err(failed)?;
     let bucket = BucketRef::named(bucket);
     let list = bucket_snapshots::list(&by.state.operations, &caller, &bucket, query.prefix);
-    Ok(answer(&list.await.map_err(failed)?))
+    let list = list
+        .await
+        .map_err(|error| naming_suspension(failed(error), &caller))?;
+    Ok(answer(&list))
 }
 
 pub async fn create(

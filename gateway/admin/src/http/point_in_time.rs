@@ -144,7 +144,10 @@ async fn browse_page(
 ) -> Result<Response, Response> {
     let caller = admit(&by, &parts).map_err(failed)?;
     let page = point_in_time::browse_past(&by.state.operations, &caller, &request, is_recursive);
-    Ok(answer(&page.await.map_err(failed)?))
+    let page = page
+        .await
+        .map_err(|error| access::naming_suspension(failed(error), &caller))?;
+    Ok(answer(&page))
 }
 
 pub async fn rewind(
@@ -184,6 +187,7 @@ async fn rewind_step(
     is_dry_run: bool,
 ) -> Result<Response, Response> {
     let caller = admit(&by, &parts).map_err(failed)?;
+    let requester = caller.clone();
     // A task, so that a client cannot avoid the audit records by disconnecting.
     let step = tokio::spawn(async move {
         let mut step =
@@ -199,7 +203,8 @@ async fn rewind_step(
     let step = step
         .await
         .unwrap_or_else(|error| Err(OpError::Unknown(error.to_string()).into()));
-    Ok(answer(&step.map_err(failed)?))
+    let step = step.map_err(|error| access::naming_suspension(failed(error), &requester))?;
+    Ok(answer(&step))
 }
 
 fn record(by: &AdminContext, caller: Caller, bucket: String, changes: Vec<RewindChange>) {

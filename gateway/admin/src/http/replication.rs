@@ -98,7 +98,8 @@ pub(super) async fn add(
 ) -> Result<Response, Response> {
     let caller = admit(&by, &parts).map_err(|error| quotas::refused(&error))?;
     let done = add_replication(by.operations(), &caller, &query.select(bucket)).await;
-    Ok(answer(&done.map_err(|error| quotas::refused(&error))?))
+    let done = done.map_err(|error| access::naming_suspension(quotas::refused(&error), &caller))?;
+    Ok(answer(&done))
 }
 
 pub(super) async fn remove(
@@ -109,7 +110,8 @@ pub(super) async fn remove(
 ) -> Result<Response, Response> {
     let caller = admit(&by, &parts).map_err(|error| quotas::refused(&error))?;
     let done = remove_replication(by.operations(), &caller, &query.select(bucket)).await;
-    Ok(answer(&done.map_err(|error| quotas::refused(&error))?))
+    let done = done.map_err(|error| access::naming_suspension(quotas::refused(&error), &caller))?;
+    Ok(answer(&done))
 }
 
 pub async fn resync(

@@ -258,7 +258,10 @@ where
         }
     };
     let mut told = told.lock().clone();
-    let mut response = worked.unwrap_or_else(|refusal| {
+    let mut response = worked.unwrap_or_else(|mut refusal| {
+        if let Some(caller) = &told.caller {
+            refusal = refusal.naming_suspension(caller);
+        }
         told.error = Some(refusal.code);
         refused(refusal, is_known)
     });

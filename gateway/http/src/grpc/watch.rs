@@ -9,8 +9,10 @@ use bytes::{BufMut, Bytes};
 use futures::{StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::principal::PrincipalRole;
 use minikv_proto::kv::{ValueEvent, WatchRequest, WatchResponse, WatchValuesResponse};
-use minikv_service::kv::{Event, ValueWatch, Watch};
+use minikv_service::kv::{Event, KvCallError, ValueWatch, Watch};
 use minikv_service::ops::UnboundedResponse;
 use prost::Message;
 use tonic::Status;
@@ -23,20 +25,26 @@ use crate::kv::KvErrorResponse;
 /// Responds immediately. The stream continues until the client cancels it or the watch ends.
 pub async fn watch(call: Call, asked: WatchRequest) -> Result<Response<Body>, KvErrorResponse> {
     let (ops, watch) = (call.ops().clone(), begin(&call, asked).await?);
-    let is_known = call.is_known();
+    let caller = call.caller.clone();
     let pages = stream::unfold(Some(watch), move |watch| {
-        let ops = ops.clone();
+        let (ops, caller) = (ops.clone(), caller.clone());
         async move {
             let mut watch = watch?;
             match watch.next(&ops).await {
                 Ok(next) => Some((Ok(WatchResponse::from(next?)), Some(watch))),
-                Err(refused) => Some((Err(status_of(refused.into(), is_known)), None)),
+                Err(refused) => Some((Err(ended(refused, &caller)), None)),
             }
         }
     });
     let mut response = streamed(pages);
     response.extensions_mut().insert(UnboundedResponse);
     Ok(response)
+}
+
+/// The status that ends a stream.
+fn ended(refused: KvCallError, caller: &Caller) -> Status {
+    let refusal = KvErrorResponse::from(refused).naming_suspension(caller);
+    status_of(refusal, caller.role != PrincipalRole::Nobody)
 }
 
 async fn begin(call: &Call, asked: WatchRequest) -> Result<Watch, KvErrorResponse> {
@@ -58,15 +66,18 @@ pub async fn with_values(
     asked: WatchRequest,
 ) -> Result<Response<Body>, KvErrorResponse> {
     let watch = ValueWatch::new(begin(&call, asked).await?, true);
-    let is_known = call.is_known();
-    let frames = stream::unfold(Some((watch, call.ops().clone())), move |state| async move {
-        let (mut watch, ops) = state?;
+    let first = (watch, call.ops().clone(), call.caller.clone());
+    let frames = stream::unfold(Some(first), move |state| async move {
+        let (mut watch, ops, caller) = state?;
         let status = match watch.next(&ops).await {
             Ok(Some(page)) => {
-                return Some((Ok(Frame::data(page.encode(frame))), Some((watch, ops))));
+                return Some((
+                    Ok(Frame::data(page.encode(frame))),
+                    Some((watch, ops, caller)),
+                ));
             }
             Ok(None) => Status::ok(""),
-            Err(refused) => status_of(refused.into(), is_known),
+            Err(refused) => ended(refused, &caller),
         };
         let mut trailers = HeaderMap::new();
         let added = status.add_header(&mut trailers);

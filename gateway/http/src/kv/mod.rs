@@ -102,7 +102,10 @@ where
             }
         }
     };
-    let mut response = worked.unwrap_or_else(|refusal| {
+    let mut response = worked.unwrap_or_else(|mut refusal| {
+        if let Some(caller) = &told.caller {
+            refusal = refusal.naming_suspension(caller);
+        }
         told.error = Some(refusal.code);
         refusal.response()
     });
@@ -303,8 +306,10 @@ pub async fn several(State(state): State<Arc<HttpState>>, request: Request) -> R
             Ok(items) => items,
             Err(unread) => {
                 let each = KvKeyRecord::by_reads(&unread);
-                let code = unread.refused.why.code();
-                let mut response = KvErrorResponse::from(unread.refused).response();
+                let refusal =
+                    KvErrorResponse::from(unread.refused).naming_suspension(&call.asker.caller);
+                let code = refusal.code;
+                let mut response = refusal.response();
                 response.extensions_mut().insert(KvCallRecord {
                     caller: Some(call.asker.caller.clone()),
                     error: Some(code),

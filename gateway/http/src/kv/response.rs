@@ -14,6 +14,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::suspension::Suspended;
 use minikv_model::object::dates;
 use minikv_model::object::etag::quoted;
 use minikv_service::kv::{
@@ -188,6 +190,16 @@ impl KvErrorResponse {
         match code {
             "ServiceUnavailable" => KvCallError::new(KvErrorKind::NotDone, message).into(),
             code => KvErrorResponse::denied(code, message),
+        }
+    }
+
+    /// Gives the reason for a denial, if that is a suspension.
+    pub(crate) fn naming_suspension(self, caller: &Caller) -> KvErrorResponse {
+        match caller.suspension_denial() {
+            Some(suspended) if self.code == KvErrorKind::Denied.code() => {
+                KvErrorResponse::denied(Suspended::CODE, suspended.to_string())
+            }
+            _ => self,
         }
     }
 

@@ -235,8 +235,9 @@ pub async fn transact(State(state): State<Arc<HttpState>>, request: Request) -> 
                 (json(&Results { results })?, None)
             }
             Err(failed) => {
-                let code = failed.refused.why.code();
-                (KvErrorResponse::from(failed).response(), Some(code))
+                let refusal = KvErrorResponse::from(failed).naming_suspension(&call.asker.caller);
+                let code = refusal.code;
+                (refusal.response(), Some(code))
             }
         };
         response.extensions_mut().insert(told(&call, error, each));

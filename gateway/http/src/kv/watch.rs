@@ -164,13 +164,13 @@ pub async fn watch(call: KvHttpCall) -> Result<Response, KvErrorResponse> {
     let form = Form::of(headers);
     let seen = headers.get("last-event-id").and_then(|id| id.to_str().ok());
     let token = seen.unwrap_or(text("watch"));
-    let (ops, caller) = (call.ops().clone(), &call.asker.caller);
+    let (ops, caller) = (call.ops().clone(), call.asker.caller.clone());
     let prefix = text("prefix").to_owned();
-    let watch = Watch::begin(&ops, caller, asked.bucket()?, prefix, token).await?;
+    let watch = Watch::begin(&ops, &caller, asked.bucket()?, prefix, token).await?;
     let watch = ValueWatch::new(watch, with_values);
 
     let pages = stream::unfold(Some(watch), move |watch| {
-        let ops = ops.clone();
+        let (ops, caller) = (ops.clone(), caller.clone());
         async move {
             let mut watch = watch?;
             let (lines, watch) = match watch.next(&ops).await {
@@ -180,9 +180,10 @@ pub async fn watch(call: KvHttpCall) -> Result<Response, KvErrorResponse> {
                     Some(watch),
                 ),
                 Err(refused) => {
+                    let refusal = KvErrorResponse::from(refused).naming_suspension(&caller);
                     let error = Line {
                         kind: "error".to_owned(),
-                        error: Some(KvErrorResponse::from(refused).said()),
+                        error: Some(refusal.said()),
                         ..Line::default()
                     };
                     (form.write(&[ValueLine::new(error, None)]), None)

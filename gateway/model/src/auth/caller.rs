@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::ops::Deref;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use http::HeaderMap;
 
@@ -12,6 +12,7 @@ use super::claim::Version;
 use super::policy::MinioAction;
 use super::principal::{Principal, PrincipalRole};
 use super::request_buckets::RequestBuckets;
+use super::suspension::Suspended;
 use crate::object::requester::{Requester, WriteMethod};
 
 /// An authenticated caller with its request. Cheap to clone.
@@ -23,6 +24,7 @@ pub struct Caller {
     overrides: Option<Arc<[Override]>>,
     method: WriteMethod,
     has_ended_upload: bool,
+    ignores_suspension: bool,
     pub(super) minio_action: Option<MinioAction>,
 }
 
@@ -47,6 +49,27 @@ const OF_SENDER: [&str; 2] = ["referer", "user-agent"];
 struct CallerRequest {
     facts: RequestFacts,
     buckets: RequestBuckets,
+    denial: DenialRecord,
+}
+
+/// Where a request records that a suspension has denied it.
+#[derive(Debug)]
+enum DenialRecord {
+    Own(OnceLock<Suspended>),
+    /// In the request that this one repeats.
+    Shared(Arc<CallerRequest>),
+    /// There is no request.
+    Nowhere,
+}
+
+impl CallerRequest {
+    fn denial(&self) -> Option<&OnceLock<Suspended>> {
+        match &self.denial {
+            DenialRecord::Own(denial) => Some(denial),
+            DenialRecord::Shared(request) => request.denial(),
+            DenialRecord::Nowhere => None,
+        }
+    }
 }
 
 /// The attributes of a request whose signature has been verified.
@@ -124,29 +147,65 @@ impl RequestFacts {
 
 impl Caller {
     pub fn new(principal: Arc<Principal>, request: RequestFacts) -> Caller {
+        Caller::recording(principal, request, DenialRecord::Own(OnceLock::new()))
+    }
+
+    fn recording(principal: Arc<Principal>, request: RequestFacts, denial: DenialRecord) -> Caller {
         Caller {
             principal,
             request: Arc::new(CallerRequest {
                 facts: request,
                 buckets: RequestBuckets::default(),
+                denial,
             }),
             said: None,
             overrides: None,
             method: WriteMethod::Put,
             has_ended_upload: false,
+            ignores_suspension: false,
             minio_action: None,
         }
     }
 
     /// The same caller and request, with a separate record of the buckets it resolves.
     pub fn again(&self) -> Caller {
+        let denial = DenialRecord::Shared(self.request.clone());
         Caller {
             said: self.said.clone(),
             overrides: self.overrides.clone(),
             method: self.method,
             minio_action: self.minio_action,
-            ..Caller::new(self.principal.clone(), self.request().clone())
+            ignores_suspension: self.ignores_suspension,
+            ..Caller::recording(self.principal.clone(), self.request().clone(), denial)
         }
+    }
+
+    /// The same caller, for work that the server or root does for a tenant, even while it is suspended.
+    #[doc(hidden)]
+    pub fn ignoring_suspension(self) -> Caller {
+        Caller {
+            ignores_suspension: true,
+            ..self
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn ignores_suspension(&self) -> bool {
+        self.ignores_suspension
+    }
+
+    /// Records why the request is denied, for its response. The first reason is kept.
+    #[doc(hidden)]
+    pub fn note_suspension_denial(&self, suspended: Suspended) {
+        if let Some(denial) = self.request.denial() {
+            denial.get_or_init(|| suspended);
+        }
+    }
+
+    /// The suspension that has denied this request, or a part of it.
+    #[doc(hidden)]
+    pub fn suspension_denial(&self) -> Option<Suspended> {
+        self.request.denial()?.get().copied()
     }
 
     /// The same caller and request, for a call with these parameters.
@@ -230,6 +289,7 @@ impl Caller {
                     signature: None,
                 },
                 buckets: RequestBuckets::nobodys(),
+                denial: DenialRecord::Nowhere,
             })
         });
         Caller {
@@ -239,6 +299,7 @@ impl Caller {
             overrides: None,
             method: WriteMethod::Put,
             has_ended_upload: false,
+            ignores_suspension: false,
             minio_action: None,
         }
     }

@@ -6,8 +6,10 @@ use http::header::{
 use http::{HeaderName, StatusCode};
 use minikv_base::steps;
 use minikv_model::auth::authenticate::{AuthError, MAX_SKEW, RequestHead};
+use minikv_model::auth::caller::Caller;
 use minikv_model::auth::claim::ClaimError;
 use minikv_model::auth::post_policy::PostPolicyError;
+use minikv_model::auth::suspension::Suspended;
 use minikv_model::auth::{absent_headers, access_key};
 use minikv_model::object::checksum::ChecksumError;
 use minikv_model::object::complete_plan::{CompleteError, MIN_PART};
@@ -26,7 +28,22 @@ use minikv_service::trace::MESSAGE;
 
 use super::WireError;
 
+impl From<Suspended> for WireError {
+    fn from(suspended: Suspended) -> WireError {
+        let message = format!("Access Denied: {suspended}");
+        WireError::new(Suspended::CODE, StatusCode::FORBIDDEN, message)
+    }
+}
+
 impl WireError {
+    /// Gives the reason for a denial, if that is a suspension.
+    pub(crate) fn naming_suspension(self, caller: &Caller) -> WireError {
+        match caller.suspension_denial() {
+            Some(suspended) if self.code == "AccessDenied" => suspended.into(),
+            _ => self,
+        }
+    }
+
     /// The error for a rejected Version 4 signature. It names signed headers that are missing.
     pub(crate) fn from_signature(error: AuthError, head: RequestHead<'_>) -> WireError {
         let explained = absent_headers::explain(&error, head);

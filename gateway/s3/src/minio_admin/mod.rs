@@ -33,7 +33,9 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use ldap::UserSource;
 use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
+use minikv_model::auth::suspension::AccessKind;
 use minikv_service::ops::{OpContext, OpError};
+use minikv_service::tenancy::identity::NotConfirmed;
 use minikv_service::tenancy::identity::minio_names::MinioPolicyNames;
 use minikv_service::tenancy::request_memory::MemoryNeed;
 pub use port::AdminPort;
@@ -289,6 +291,15 @@ async fn done(
         )
     })?;
     let (key, asked, body) = verified(parts, leftover, ctx).await?;
+    // Some calls tolerate a 403 from the HTTP port. That port reports a revoked key.
+    let confirmed = ctx.identities().confirm_with_suspension(key.principal());
+    match confirmed.await {
+        Ok((who, suspensions)) => suspensions
+            .check(&who, AccessKind::Read)
+            .map_err(WireError::from)?,
+        Err(NotConfirmed::Revoked(_)) => {}
+        Err(NotConfirmed::Kv(error)) => return Err(unavailable(error)),
+    }
     let own = ctx.identities().tenant_name(key.principal().tenant).await;
     let own = own.map_err(unavailable)?;
     let mut headers = HeaderMap::new();

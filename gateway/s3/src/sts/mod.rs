@@ -29,6 +29,7 @@ use minikv_model::auth::caller::{Caller, ClientAddress, RequestFacts};
 use minikv_model::auth::canonical;
 use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
 use minikv_model::auth::session::TemporaryCredentials;
+use minikv_model::auth::suspension::AccessKind;
 use minikv_model::object::dates;
 use minikv_service::ops::OpContext;
 use minikv_service::tenancy::identity::sessions::{NewSession, SessionError};
@@ -196,8 +197,10 @@ async fn verify(
         .verify_with_sessions(check)
         .await
         .map_err(|error| WireError::from_signature(error, head))?;
-    let who = identities.confirm_now(&who).await;
-    let who = who.map_err(AuthError::from)?;
+    let confirmed = identities.confirm_with_suspension(&who).await;
+    let (who, suspensions) = confirmed.map_err(AuthError::from)?;
+    // A session stores nothing, and has no more access than its key.
+    suspensions.check(&who, AccessKind::Read)?;
     ctx.rates().take(&who)?;
     Ok(who)
 }

@@ -234,7 +234,13 @@ pub async fn batch(
             results[number] = Some(result);
         }
     }
-    Ok(results.into_iter().flatten().collect())
+    let results: Vec<KvWriteResult> = results.into_iter().flatten().collect();
+    if let Some(suspended) = caller.suspension_denial()
+        && results.iter().all(Result::is_err)
+    {
+        return Err(KvCallError::new(KvErrorKind::Denied, suspended.to_string()));
+    }
+    Ok(results)
 }
 
 /// Applies the writes of one key.

@@ -4,11 +4,13 @@ use minikv_cluster::kv::WEBSITES;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::Principal;
+use minikv_model::auth::suspension::Suspensions;
 use minikv_model::object::website::Website;
 
 use crate::ops::bucket_settings::{change_settings, require_version, settings_of};
 use crate::ops::{OpContext, OpError, authorize};
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::tenant::directory_name;
 
 pub async fn get_bucket_website(
     ctx: &OpContext,
@@ -51,8 +53,26 @@ pub async fn delete_bucket_website(
 /// The configuration that the website port follows. Needs no permission, and does not reveal whether
 /// a bucket without one exists.
 pub async fn published_website(ctx: &OpContext, bucket: &str) -> Result<Option<Website>, OpError> {
-    match authorize::look_up(ctx, Principal::nobody(), bucket).await {
-        Err(OpError::NoSuchBucket { .. }) => Ok(None),
-        found => Ok(settings_of(&found?)?.website),
-    }
+    let found = website_with_suspensions(ctx, bucket).await?;
+    Ok(found.map(|(website, _)| website))
+}
+
+/// Like `published_website`, with the suspensions that apply to its visitors.
+pub async fn website_with_suspensions(
+    ctx: &OpContext,
+    bucket: &str,
+) -> Result<Option<(Website, Suspensions)>, OpError> {
+    let Some(name) = directory_name(Principal::nobody(), bucket) else {
+        return Ok(None);
+    };
+    let (bucket, of_bucket) = match authorize::look_up_with_suspension(ctx, &name).await {
+        Err(OpError::NoSuchBucket { .. }) => return Ok(None),
+        found => found?,
+    };
+    let suspensions = Suspensions {
+        of_caller: None,
+        of_bucket,
+    };
+    let website = settings_of(&bucket)?.website;
+    Ok(website.map(|website| (website, suspensions)))
 }

@@ -10,6 +10,7 @@
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::{DEFAULT_TENANT, Principal, PrincipalRole, account_number};
+use minikv_model::auth::suspension::AccessKind;
 use minikv_model::object::etag::hex;
 use minikv_model::object::name::KV_BUCKET;
 use sha2::{Digest, Sha256};
@@ -29,7 +30,7 @@ pub async fn default_bucket(ctx: &OpContext, caller: &Caller) -> Result<DefaultB
     if caller.role == PrincipalRole::Nobody {
         return Err(OpError::Denied);
     }
-    let who = ctx.identities().confirm_now(caller.principal()).await?;
+    let who = authorize::confirm_caller(ctx, caller, AccessKind::Read).await?;
     let mut owned = Vec::new();
     let mut free = None;
     for name in [KV_BUCKET.to_owned(), private_default_bucket(&who)] {

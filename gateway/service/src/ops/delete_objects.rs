@@ -75,10 +75,15 @@ pub async fn delete_objects(
             }
         }
     });
-    Ok(futures::stream::iter(deletes)
+    let outcomes: Vec<DeleteOutcome> = futures::stream::iter(deletes)
         .buffered(at_once)
         .collect()
-        .await)
+        .await;
+    // A suspension concerns the whole request, so the client gets a 403 that names it.
+    if caller.suspension_denial().is_some() && outcomes.iter().all(|one| one.result.is_err()) {
+        return Err(OpError::Denied);
+    }
+    Ok(outcomes)
 }
 
 /// The ETag of an entry as DeleteObject would send it, for the condition key `s3:if-match`.

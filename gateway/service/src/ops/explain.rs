@@ -14,6 +14,7 @@ use minikv_model::auth::member::{AttachedPolicy, DirectoryUser};
 use minikv_model::auth::permit::{AccessTarget, Action, Decision, Reason, decide};
 use minikv_model::auth::policy::{Dialect, Policy, builtin};
 use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
+use minikv_model::auth::suspension::Suspended;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -76,7 +77,7 @@ pub enum Ground {
     /// The settings of the bucket cannot be read.
     Damage,
     NoSuchBucket,
-    /// The user or its key is disabled or has expired.
+    /// The user or its key is disabled or has expired, or a tenant is suspended.
     NotLetIn,
     /// No policy allows it.
     Nothing,
@@ -99,6 +100,10 @@ impl Explained {
     /// The caller cannot authenticate at all.
     pub fn not_let_in(because: String) -> Explained {
         Explained::new(false, Ground::NotLetIn, because)
+    }
+
+    fn suspended(suspended: Suspended) -> Explained {
+        Explained::not_let_in(suspended.to_string()).instead("root can run minikv tenant resume")
     }
 
     fn instead(self, words: impl Into<String>) -> Explained {
@@ -124,8 +129,14 @@ pub async fn explain(ctx: &OpContext, asked: ExplainQuery<'_>) -> Result<Explain
         key,
         ..
     } = asked;
+    let identities = ctx.identities();
+    let (who, suspensions) = identities
+        .confirm_with_suspension(caller.principal())
+        .await?;
+    if let Err(suspended) = suspensions.check(&who, action.into()) {
+        return Ok(Explained::suspended(suspended));
+    }
     if action.scope() == ActionScope::Service || action == Action::CreateBucket {
-        let who = ctx.identities().confirm_now(caller.principal()).await?;
         let caller = caller.as_now(who);
         let bucket = asked.bucket;
         let target = AccessTarget::Service { bucket };
@@ -145,6 +156,11 @@ pub async fn explain(ctx: &OpContext, asked: ExplainQuery<'_>) -> Result<Explain
     };
     let found = visit.facts_that_count(action, key).await?;
     let decide = |who: &Caller| visit.decision_for(who, action, key, &found);
+    if let Some(suspended) = visit.suspended(action)
+        && matches!(decide(visit.caller()), Decision::Allowed(_))
+    {
+        return Ok(Explained::suspended(suspended));
+    }
     let nothing = VersionAccessFacts::default();
     let reads_policy = visit.decision_for(asked.by, Action::GetBucketPolicy, None, &nothing);
     let is_shown = matches!(reads_policy, Decision::Allowed(_));

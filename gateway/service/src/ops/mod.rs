@@ -100,6 +100,7 @@ pub use bucket_settings::{
 };
 pub use bucket_website::{
     delete_bucket_website, get_bucket_website, published_website, put_bucket_website,
+    website_with_suspensions,
 };
 pub use complete_multipart_upload::{
     CompleteMultipartUpload, CompleteReply, complete_multipart_upload,
@@ -238,7 +239,7 @@ impl OpContext {
         OpContext {
             inner: Arc::new(Inner {
                 federation: Federation::new(store.kv().clone(), identities.clone()),
-                vault: GuardedStore::new(store),
+                vault: GuardedStore::new(store, identities.clone()),
                 keys,
                 tokens,
                 ring,

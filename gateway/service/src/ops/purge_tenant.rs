@@ -405,10 +405,13 @@ impl Purge<'_> {
                 return Err(changed(bucket));
             }
             has_locks = true;
+            let retention = lock
+                .retention
+                .filter(|one| !is_held || kv.now_ms() < one.until_ms);
             self.step.add_locked(LockedVersions {
                 bucket: own_name(&bucket.name).to_owned(),
                 versions: 1,
-                until: lock.retention.map(|one| dates::rfc3339(one.until_ms)),
+                until: retention.map(|one| dates::rfc3339(one.until_ms)),
                 legal_holds: u64::from(is_held),
                 keys: vec![String::from_utf8_lossy(&version.key).into_owned()],
             });

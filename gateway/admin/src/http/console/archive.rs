@@ -35,7 +35,7 @@ use serde::Deserialize;
 
 use super::session;
 use super::zip_stream::ZipStream;
-use crate::http::access::Administrator;
+use crate::http::access::{Administrator, naming_suspension};
 use crate::http::wire::{Path, Query};
 use crate::http::{HttpState, quotas, refusal};
 
@@ -115,6 +115,7 @@ pub async fn download(
         Ok(archive) if options.check => archive.check().await,
         Ok(archive) => archive.send(&disposition).await,
     };
+    let response = naming_suspension(response, &caller);
     Ok((who, response).into_response())
 }
 

@@ -291,7 +291,6 @@ async fn write(
         ttl: None,
         payload,
     };
-    put_object(ctx, &Caller::new(Arc::new(owner), facts), request)
-        .await
-        .map(drop)
+    let caller = Caller::new(Arc::new(owner), facts).ignoring_suspension();
+    put_object(ctx, &caller, request).await.map(drop)
 }

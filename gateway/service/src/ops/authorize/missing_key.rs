@@ -44,6 +44,7 @@ impl ResolvedBucket<'_> {
         };
         actions.iter().all(is_ungranted_read)
             && !self.follows_minio()
+            && self.suspended(Action::ListBucket).is_none()
             && matches!(self.decide_listing(key), Decision::Allowed(_))
     }
 

@@ -10,13 +10,14 @@
 //! * a missing bucket is reported only after a linearizable read, never from a cache;
 //! * a write that is replanned because its bucket changed is also reauthorized.
 //!
-//! Elsewhere: the decision itself (`auth::permit`).
+//! Elsewhere: the decision itself (`auth::permit`), suspended tenants (`suspension`).
 
 mod early_read;
 mod explain;
 mod missing_key;
 mod rules;
 mod service;
+mod suspension;
 mod upload;
 mod version_id;
 
@@ -32,6 +33,7 @@ use minikv_model::auth::permit::{Action, BucketRules};
 use minikv_model::auth::policy::Policy;
 use minikv_model::auth::principal::{Principal, PrincipalRole};
 use minikv_model::auth::request_buckets::LoggedBucket;
+use minikv_model::auth::suspension::{AccessKind, Suspension, Suspensions};
 use minikv_model::object::acl::ObjectAcl;
 use minikv_model::object::bucket_settings::ObjectSettings;
 use minikv_model::object::compression::Codec;
@@ -42,6 +44,7 @@ use parking_lot::Mutex;
 pub(super) use rules::{Actions, damaged_settings};
 use rules::{BucketRulesCache, judge};
 pub(super) use service::{BucketVisibility, open_browsing, open_listing, open_service};
+pub(super) use suspension::confirm_caller;
 pub(super) use upload::{
     UploadAccess, initiator_entry, open_completion, open_own_upload, open_upload,
 };
@@ -50,19 +53,22 @@ use crate::ops::version::{acl_of, tags_of};
 use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, GatewayStore, Version};
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::identity::Identities;
 use crate::tenancy::tenant::{directory_name, own_name};
 
 /// The store, reachable only through authorization.
 pub(super) struct GuardedStore {
     store: GatewayStore,
     rules: BucketRulesCache,
+    identities: Identities,
 }
 
 impl GuardedStore {
-    pub fn new(store: GatewayStore) -> GuardedStore {
+    pub fn new(store: GatewayStore, identities: Identities) -> GuardedStore {
         GuardedStore {
             store,
             rules: BucketRulesCache::default(),
+            identities,
         }
     }
 
@@ -91,6 +97,7 @@ pub(super) struct ResolvedBucket<'a> {
     /// The bucket's name in the directory, if different.
     stored_name: Option<String>,
     rules: Arc<BucketRules>,
+    suspensions: Suspensions,
     /// Tags in the request body.
     new_tags: Option<&'a Tags>,
     /// `None` if the request sets no ACL.
@@ -156,15 +163,16 @@ pub(super) async fn find<'a>(
     let name = directory_name(caller, &asked.name);
     let name = name.ok_or_else(|| unseen(no_such_bucket(&asked.name)))?;
     minikv_base::planted!("write-proposed-before-confirmation" => if let Some(cached) = vault.store.kv().cached_bucket(&name) {
-        return ResolvedBucket::new(vault, Cow::Borrowed(caller), asked, Bucket::clone(&cached.bucket));
+        return ResolvedBucket::new(vault, Cow::Borrowed(caller), asked, Bucket::clone(&cached.bucket), Suspensions::default());
     });
-    if caller.member.is_some() {
+    if caller.role != PrincipalRole::Root && !caller.ignores_suspension() {
         // Boxed, so that this future stays small for callers that do not take this branch.
-        let (caller, facts) = Box::pin(find_for_member(ctx, caller, &name, asked)).await?;
-        return ResolvedBucket::new(vault, caller, asked, facts);
+        let found = Box::pin(find_confirmed(vault, caller, &name, asked)).await;
+        return found.map_err(unseen);
     }
     let facts = vault.look_up(&name).await.map_err(unseen)?;
-    ResolvedBucket::new(vault, Cow::Borrowed(caller), asked, facts)
+    let suspensions = Suspensions::default();
+    ResolvedBucket::new(vault, Cow::Borrowed(caller), asked, facts, suspensions)
 }
 
 /// Hides from anonymous callers whether a bucket exists.
@@ -175,22 +183,33 @@ fn unseen(caller: &Caller, error: OpError) -> OpError {
     }
 }
 
-/// Reads bucket and caller from one view of the directory, so a revocation applies to every request
-/// that starts after it is acknowledged.
-async fn find_for_member<'a>(
-    ctx: &OpContext,
+/// Reads bucket and caller from one view of the directory, so a revocation or suspension applies to
+/// every request that starts after it is acknowledged.
+async fn find_confirmed<'a>(
+    vault: &'a GuardedStore,
     caller: &'a Caller,
     name: &str,
     asked: &BucketRef,
-) -> Result<(Cow<'a, Caller>, Bucket), OpError> {
-    let read = ctx.inner.vault.store.bucket_and_identity(name).await;
-    let (facts, revision) = read.map_err(|error| OpError::kv(error, &asked.name, ""))?;
-    let who = ctx
-        .identities()
-        .confirm(caller.principal(), revision)
-        .await?;
+) -> Result<ResolvedBucket<'a>, OpError> {
+    let failed = |error| OpError::kv(error, &asked.name, "");
+    let identities = &vault.identities;
+    let read = vault.store.bucket_and_identity(name).await;
+    let (facts, revision) = read.map_err(failed)?;
+    let caller = caller.as_now(identities.confirm(caller.principal(), revision).await?);
+    let of_caller = identities.suspension(caller.tenant, revision).await;
+    let mut suspensions = Suspensions {
+        of_caller: of_caller.map_err(failed)?,
+        of_bucket: None,
+    };
+    suspension::check(&suspensions, &caller, AccessKind::Read)?;
     let facts = facts.ok_or_else(|| no_such_bucket(&asked.name))?;
-    Ok((caller.as_now(who), facts))
+    suspensions.of_bucket = if facts.tenant == caller.tenant {
+        suspensions.of_caller
+    } else {
+        let of_bucket = identities.suspension(facts.tenant, revision).await;
+        of_bucket.map_err(failed)?
+    };
+    ResolvedBucket::new(vault, caller, asked, facts, suspensions)
 }
 
 fn no_such_bucket(name: &str) -> OpError {
@@ -210,6 +229,15 @@ pub(super) async fn look_up(
     ctx.inner.vault.look_up(&stored).await
 }
 
+/// Returns a bucket's state and its tenant's suspension, for requests that need no permission. `name`
+/// is the name in the directory.
+pub(super) async fn look_up_with_suspension(
+    ctx: &OpContext,
+    name: &str,
+) -> Result<(Bucket, Option<Suspension>), OpError> {
+    ctx.inner.vault.look_up_with_suspension(name).await
+}
+
 /// Returns a bucket's logging configuration, for a request that was rejected before the bucket
 /// lookup. `name` is the name in the directory.
 pub(super) async fn logged(
@@ -226,6 +254,17 @@ impl GuardedStore {
         let found = found.map_err(|error| OpError::kv(error, own_name(name), ""))?;
         found.ok_or_else(|| no_such_bucket(own_name(name)))
     }
+
+    async fn look_up_with_suspension(
+        &self,
+        name: &str,
+    ) -> Result<(Bucket, Option<Suspension>), OpError> {
+        let failed = |error| OpError::kv(error, own_name(name), "");
+        let (found, revision) = self.store.bucket_and_identity(name).await.map_err(failed)?;
+        let bucket = found.ok_or_else(|| no_such_bucket(own_name(name)))?;
+        let suspension = self.identities.suspension(bucket.tenant, revision).await;
+        Ok((bucket, suspension.map_err(failed)?))
+    }
 }
 
 impl<'a> ResolvedBucket<'a> {
@@ -234,6 +273,7 @@ impl<'a> ResolvedBucket<'a> {
         caller: Cow<'a, Caller>,
         asked: &BucketRef,
         mut facts: Bucket,
+        suspensions: Suspensions,
     ) -> Result<ResolvedBucket<'a>, OpError> {
         let rules = vault.rules.of(&facts);
         let found = caller.buckets();
@@ -250,6 +290,7 @@ impl<'a> ResolvedBucket<'a> {
         };
         Ok(ResolvedBucket {
             rules,
+            suspensions,
             stored_name,
             new_tags: None,
             new_acl: None,
@@ -383,6 +424,7 @@ impl<'a> ResolvedBucket<'a> {
             opens: self.new_acl.as_ref().is_some_and(|new| new.is_public),
         };
         judge(&self.caller, actions, (&self.facts, &self.rules), key, tags)?;
+        self.check_suspensions(actions)?;
         if tags.opens && self.has_own_name() {
             let why = "This ACL grants public access, but the bucket is in its tenant's own namespace, which only that tenant's users can address";
             return Err(OpError::Request(why.to_owned()));
@@ -474,7 +516,8 @@ impl<'a> ResolvedBucket<'a> {
             ..ObjectContext::default()
         };
         let bucket = (&self.facts, &*self.rules);
-        judge(&self.caller, action.into(), bucket, Some(key), tags)
+        judge(&self.caller, action.into(), bucket, Some(key), tags)?;
+        self.check_suspensions(action.into())
     }
 
     /// Whether the caller is allowed to perform `action` regardless of the object's tags or ACL.
@@ -482,6 +525,7 @@ impl<'a> ResolvedBucket<'a> {
         let bucket = (&self.facts, &*self.rules);
         let depends_on_version = key.is_some() && self.asks_version(action.into());
         (!depends_on_version || self.caller.role == PrincipalRole::Root)
+            && self.suspended(action).is_none()
             && judge(
                 &self.caller,
                 action.into(),
@@ -579,6 +623,7 @@ impl<'a> AuthorizedBucket<'a> {
     pub async fn find_source(&self, asked: &BucketRef) -> Result<ResolvedBucket<'a>, OpError> {
         let vault = self.visit.vault;
         let caller = self.visit.caller.clone();
+        let mut suspensions = self.visit.suspensions;
         let facts = match asked.name == self.name {
             true => Bucket {
                 name: self.directory_name().to_owned(),
@@ -588,10 +633,13 @@ impl<'a> AuthorizedBucket<'a> {
                 let unseen = |error| unseen(&caller, error);
                 let name = directory_name(&caller, &asked.name);
                 let name = name.ok_or_else(|| unseen(no_such_bucket(&asked.name)))?;
-                vault.look_up(&name).await.map_err(unseen)?
+                let found = Box::pin(vault.look_up_with_suspension(&name)).await;
+                let (source, suspension) = found.map_err(unseen)?;
+                suspensions.of_bucket = suspension;
+                source
             }
         };
-        ResolvedBucket::new(vault, caller, asked, facts)
+        ResolvedBucket::new(vault, caller, asked, facts, suspensions)
     }
 
     /// Returns only the bucket state.

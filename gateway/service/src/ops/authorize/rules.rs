@@ -11,6 +11,7 @@ use minikv_model::auth::permit::{
 };
 use minikv_model::auth::policy::{Policy, PolicyKind};
 use minikv_model::auth::request_buckets::LoggedBucket;
+use minikv_model::auth::suspension::AccessKind;
 use minikv_model::object::bucket_logging::BucketLogging;
 use minikv_model::object::bucket_settings::AccessSettings;
 use parking_lot::RwLock;
@@ -114,10 +115,16 @@ impl Actions {
     }
 
     pub fn has_write(self) -> bool {
-        self.iter().any(|action| {
-            let name = action.name();
-            !name.starts_with("s3:Get") && !name.starts_with("s3:List")
-        })
+        self.iter()
+            .any(|action| AccessKind::from(action) == AccessKind::Write)
+    }
+
+    pub fn kind(self) -> AccessKind {
+        if self.has_write() {
+            AccessKind::Write
+        } else {
+            AccessKind::Read
+        }
     }
 }
 

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::condition_values::ObjectContext;
 use minikv_model::auth::permit::{AccessTarget, Action, BucketRules, permit};
+use minikv_model::auth::suspension::AccessKind;
 
 use super::rules::{Actions, judge};
-use super::{GuardedStore, no_such_bucket};
+use super::{GuardedStore, confirm_caller, no_such_bucket};
 use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, GatewayStore};
 use crate::tenancy::tenant::directory_name;
@@ -26,9 +27,8 @@ pub(in crate::ops) async fn open_service<'a>(
     actions: impl Into<Actions>,
     bucket: Option<&str>,
 ) -> Result<Service<'a>, OpError> {
-    let actions = actions.into();
-    let who = ctx.identities().confirm_now(caller.principal()).await?;
-    let caller = caller.as_now(who);
+    let actions: Actions = actions.into();
+    let caller = confirm_caller(ctx, caller, actions.kind()).await?;
     let target = AccessTarget::Service { bucket };
     for action in actions.iter() {
         permit(&caller, action, &target, ObjectContext::default())?;
@@ -71,8 +71,7 @@ pub(in crate::ops) async fn open_browsing<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
 ) -> Result<(Service<'a>, Option<BucketVisibility>), OpError> {
-    let who = ctx.identities().confirm_now(caller.principal()).await?;
-    let caller = caller.as_now(who);
+    let caller = confirm_caller(ctx, caller, AccessKind::Read).await?;
     let (action, target) = (
         Action::ListAllMyBuckets,
         AccessTarget::Service { bucket: None },

@@ -148,7 +148,7 @@ impl ReplicationLink {
         let tenant = self.bucket.name.split_once('/').map(|(tenant, _)| tenant);
         let reader = Principal::user(READER, self.bucket.tenant, &self.bucket.owner);
         let facts = RequestFacts::of_server(self.ctx.region_name(), self.ctx.now());
-        Caller::new(Arc::new(reader.with_own_names(tenant)), facts)
+        Caller::new(Arc::new(reader.with_own_names(tenant)), facts).ignoring_suspension()
     }
 
     pub async fn ask(&self, ask: StoreRequest) -> Result<StoreResponse, StoreError> {

@@ -27,16 +27,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::Identities;
 use super::access_keys::{CreatedKey, draw_secret};
 use super::change::{ChangeError, Delegation, Planned};
-use super::indexes;
 use super::list::{ListQuery, Listed};
 use super::list_pages::key_rows;
 use super::permissions::StoredUser;
 use super::providers::StoredProvider;
 use super::rights::Rights;
 use super::rows::{self, Claims};
+use super::{Identities, indexes, suspensions};
 use crate::tenancy::paging::TableReader;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -193,6 +192,7 @@ impl Identities {
         let key_claims = (!has_user_claims).then_some(&identity.claims);
         self.change(&|view| {
             settled!(check_current(view, provider)?);
+            settled!(suspensions::check_sign_in(view, tenant)?);
             let old = rows::user(view, tenant, name)?;
             let row = &settled!(updated(
                 provider,

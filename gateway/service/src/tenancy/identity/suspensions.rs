@@ -20,7 +20,7 @@ use minikv_cluster::kv::{
     Tenant,
 };
 use minikv_model::auth::principal::{DEFAULT_TENANT, Principal};
-use minikv_model::auth::suspension::{Suspension, Suspensions};
+use minikv_model::auth::suspension::{AccessKind, Suspension, Suspensions};
 use minikv_model::config::users::DEMO_TENANT;
 use minikv_model::object::dates;
 use schemars::JsonSchema;
@@ -59,6 +59,16 @@ pub(super) fn read(
     let row = view.get(&row_key(tenant))?;
     row.map(|row| rows::decode("a tenant's suspension", &row))
         .transpose()
+}
+
+/// Signing in counts as a read, because a user of an identity provider cannot read without it.
+pub(super) fn check_sign_in(view: &IdentityView<'_>, tenant: TenantId) -> Listed<()> {
+    let suspensions = Suspensions {
+        of_caller: read(view, tenant)?,
+        of_bucket: None,
+    };
+    let checked = suspensions.check(Principal::nobody(), AccessKind::Read);
+    Ok(checked.map_err(|suspended| ChangeError::Denied(suspended.to_string())))
 }
 
 /// Anonymous callers have no tenant.

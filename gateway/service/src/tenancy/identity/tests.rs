@@ -512,7 +512,7 @@ async fn pages_of_any_size_add_up_to_the_whole_list() {
                 here.tenant_page(query(at)).await.unwrap()
             });
             assert_eq!(
-                Vec::from_iter(tenants.await.iter().map(|one| one.users)),
+                Vec::from_iter(tenants.await.iter().map(|one| one.line.users)),
                 [1, 3, 3]
             );
         }
