@@ -8,6 +8,7 @@ use minikv_admin::http::buckets::{AllBuckets, BucketDeletion, Compression, Liste
 use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
 use minikv_model::config::Environment;
 use minikv_model::object::compression::Codec;
+use minikv_model::object::name::is_tenant_bucket;
 
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection, strip_scheme};
@@ -217,12 +218,14 @@ fn print_with_owners(all: &[Listed], output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Rejects a slash within the name, with which the request would act on an object.
+/// Accepts `BUCKET` and `TENANT/BUCKET`. Any other slash suggests that the user means an object.
 pub(super) fn bucket_name(text: &str) -> Result<String, &'static str> {
     let path = strip_scheme(text).unwrap_or(text);
     match path.strip_suffix('/').unwrap_or(path) {
         "" => Err("the bucket name is missing"),
-        name if name.contains('/') => Err("a bucket name cannot contain a slash"),
+        name if name.contains('/') && !is_tenant_bucket(name) => {
+            Err("a bucket name cannot contain a slash, except in TENANT/BUCKET")
+        }
         name => Ok(name.to_owned()),
     }
 }
@@ -242,8 +245,7 @@ async fn compression(
 ) -> Result<(), Failure> {
     let target = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
     let client = CliClient::admin(target)?;
-    let path = format!("/admin/v1/buckets/{name}/compression");
-    let call = |method| ClientCall::new(method).path(&path).service("minikv");
+    let call = |method| bucket_snapshot::bucket_call(method, name, "compression");
     let call = match set {
         None => call(Method::GET),
         Some(word) => call(Method::PUT).query("to", &word),

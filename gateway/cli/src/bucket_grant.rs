@@ -2,10 +2,12 @@
 
 use clap::{ArgGroup, Args};
 use http::Method;
+use minikv_model::object::name::split_tenant;
 use minikv_service::tenancy::identity::bucket_grants::{AccessLevel, BucketGrant};
 
+use super::bucket_tenant::qualified;
 use super::cluster::ask;
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 use super::identity::TenantScopeArgs;
 use super::output::Output;
 
@@ -53,10 +55,15 @@ pub async fn grant(args: GrantArgs, output: Output) -> Result<(), Failure> {
 }
 
 pub async fn set(
-    args: GranteeArgs,
+    mut args: GranteeArgs,
     level: Option<AccessLevel>,
     output: Output,
 ) -> Result<(), Failure> {
+    if let Some((named, bucket)) = split_tenant(&args.name) {
+        let tenant = args.scope.tenant.get_or_insert_with(|| named.to_owned());
+        qualified(tenant, &args.name).map_err(|why| Failure::new(Exit::Usage, why))?;
+        args.name = bucket.to_owned();
+    }
     let kind = if args.user.is_some() { "user" } else { "group" };
     let (bucket, name) = (args.name, args.user.or(args.group).unwrap_or_default());
     let call = |method| {

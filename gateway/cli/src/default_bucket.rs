@@ -4,7 +4,7 @@
 
 use http::Method;
 use minikv_admin::http::kv::default_bucket::{DefaultBucket, PATH};
-use minikv_model::object::name::{KV_BUCKET, check_bucket_name};
+use minikv_model::object::name::{KV_BUCKET, check_bucket_name, without_tenant};
 
 use super::client::endpoint::Port;
 use super::client::{CliClient, ClientCall};
@@ -111,7 +111,7 @@ pub async fn is_bucket(client: &CliClient, port: Port, name: &str) -> bool {
         Port::S3 => ClientCall::new(Method::HEAD).bucket(name),
         Port::Http => ClientCall::key_value(Method::GET, name).query("limit", "1"),
     };
-    check_bucket_name(name).is_ok() && client.send(call.once()).await.is_ok()
+    check_bucket_name(without_tenant(name)).is_ok() && client.send(call.once()).await.is_ok()
 }
 
 pub fn found_nothing(listed: &Result<u64, Failure>) -> bool {

@@ -28,6 +28,7 @@ mod backup;
 mod bucket;
 mod bucket_grant;
 mod bucket_snapshot;
+mod bucket_tenant;
 mod client_config;
 mod clock;
 mod cluster;
@@ -252,7 +253,7 @@ pub fn main() -> ExitCode {
     let words = as_for_minikv(std::env::args_os().collect());
     let root = path_flags::expanding_home(help::with_unbroken_examples(command()));
     let words = leading_options::move_behind_command(&root, words);
-    let matches = root.try_get_matches_from(words);
+    let matches = bucket_tenant::parse(root, words);
     let parsed = matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     let (cli, matches) = match parsed {
         Ok(parsed) => parsed,
@@ -350,7 +351,7 @@ fn as_for_minikv(mut words: Vec<OsString>) -> Vec<OsString> {
 
 /// The whole command tree, for tests and documentation.
 pub fn command() -> clap::Command {
-    help::grouped(help::with_aliases(Cli::command()))
+    help::grouped(help::with_aliases(bucket_tenant::with_flag(Cli::command())))
 }
 
 /// One thread is enough for a client, and starts faster.

@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::http::replication::{Begun, Dismissed, Links};
+use minikv_model::object::name::without_tenant;
 use minikv_service::ops::replication::{LinkLine, ReplicationChange, Resync};
 use serde_json::json;
 
@@ -92,7 +93,7 @@ impl RuleArgs {
         let (site, destination) = self
             .to
             .split_once([':', '/'])
-            .unwrap_or((&self.to, &self.bucket));
+            .unwrap_or((&self.to, without_tenant(&self.bucket)));
         let mut call = ClientCall::new(method)
             .path("/admin/v1/buckets")
             .part(&self.bucket)

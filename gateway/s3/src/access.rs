@@ -7,8 +7,10 @@ use std::sync::Arc;
 
 use http::Method;
 use minikv_model::auth::principal::PrincipalRole;
+use minikv_model::object::name::NameError;
 use minikv_service::ops::{self, OpContext, OpError};
 use minikv_service::tenancy::bucket::BucketRef;
+use minikv_service::tenancy::tenant::may_name_tenants;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::path::S3Path;
@@ -71,6 +73,16 @@ impl S3Access for Routes {
         let Some(call) = cx.extensions_mut().get::<Arc<S3Call>>().cloned() else {
             return Err(s3_error!(AccessDenied));
         };
+        if let S3Path::Bucket { bucket } | S3Path::Object { bucket, .. } = cx.s3_path()
+            && bucket.contains(':')
+            && !may_name_tenants(&call.caller)
+        {
+            let error = NameError::Bucket {
+                name: bucket.to_string(),
+                why: "only the root key can name a tenant, with `:` or --tenant".to_owned(),
+            };
+            return Err(call.fail(OpError::from(error)));
+        }
         let allowed = match take_route(&call, cx.s3_op().name()) {
             Ok(()) => self.check_unsigned(cx, &call).await,
             refused => refused,

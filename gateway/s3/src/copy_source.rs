@@ -5,7 +5,7 @@
 //! receives a placeholder.
 
 use minikv_model::auth::canonical;
-use minikv_model::object::name::check_bucket_name;
+use minikv_model::object::name::{check_bucket_name, is_tenant_bucket};
 
 use super::error::WireError;
 
@@ -50,7 +50,7 @@ impl SourceName {
                     text,
                 )
             })?;
-        if check_bucket_name(bucket).is_err() {
+        if check_bucket_name(bucket).is_err() && !is_tenant_bucket(bucket) {
             return Err(refused("Invalid copy source bucket name", text));
         }
         Ok(SourceName {

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use http::header::{ALLOW, CONTENT_TYPE, EXPECT, HOST};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use minikv_model::auth::canonical;
-use minikv_model::object::name::{KV_BUCKET, check_bucket_name};
+use minikv_model::object::name::{KV_BUCKET, check_bucket_name, is_tenant_bucket};
 use minikv_model::object::origin::Address;
 use minikv_service::ops::{OpContext, OpError, drain_body};
 use minikv_service::tenancy::request_memory;
@@ -73,12 +73,14 @@ impl Default for S3Options {
     }
 }
 
-/// AWS's rules for bucket names, and `KV_BUCKET`.
+/// AWS's rules for bucket names, `KV_BUCKET`, and `TENANT:BUCKET`, which `access` allows only to root.
 struct Names;
 
 impl NameValidation for Names {
     fn validate_bucket_name(&self, name: &str) -> bool {
-        name == KV_BUCKET || AwsNameValidation::new().validate_bucket_name(name)
+        name == KV_BUCKET
+            || AwsNameValidation::new().validate_bucket_name(name)
+            || is_tenant_bucket(name)
     }
 }
 

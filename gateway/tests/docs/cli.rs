@@ -6,10 +6,14 @@ use clap::{Arg, Command};
 const HEAD: &str = "\
 Running `minikv` without a command starts a server. `minikv COMMAND --help` describes a command, and `--json` prints results and
 errors as JSON. `ls` and `list` are interchangeable, and so are `rm` and `delete`. Commands that accept `--tenant` default to your own tenant, unless they say otherwise.
+With the root key, `--tenant` also selects [the tenant of a bucket](../guides/access.md#buckets-of-a-tenant).
 ";
 
-/// The usual description of `--tenant`, which [`HEAD`] gives once.
-const TENANT: &str = "Tenant to operate on; defaults to your own";
+/// The usual descriptions of `--tenant`, which [`HEAD`] gives once.
+const TENANT: [&str; 2] = [
+    "Tenant to operate on; defaults to your own",
+    "Tenant that owns the bucket; requires the root key",
+];
 
 const TOPICS: [(&str, &[&str]); 18] = [
     ("Server", &["server", "config example", "config show"]),
@@ -276,7 +280,10 @@ fn section(name: &str, command: &Command) -> String {
         }
     } else {
         let mut own = options(command, false);
-        if let Some(row) = own.iter().position(|(_, meaning)| meaning == TENANT) {
+        if let Some(row) = own
+            .iter()
+            .position(|(_, meaning)| TENANT.contains(&meaning.as_str()))
+        {
             text.push_str(&format!("Accepts `{}`.\n", own.remove(row).0));
         }
         if !own.is_empty() {

@@ -10,6 +10,7 @@
 use axum::http::request::Parts;
 use axum::response::Response;
 use minikv_model::auth::caller::Caller;
+use minikv_model::object::name::without_tenant;
 use minikv_model::object::replication::Destination;
 use minikv_service::ops::replication::{
     LinkLine, RuleSelection, add_replication, dismiss_failures, remove_replication, start_resync,
@@ -17,7 +18,6 @@ use minikv_service::ops::replication::{
 use minikv_service::ops::{OpContext, OpError};
 use minikv_service::tenancy::bucket::BucketRef;
 use minikv_service::tenancy::identity::change::ChangeError;
-use minikv_service::tenancy::tenant::own_name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -72,7 +72,7 @@ impl RuleQuery {
     fn select(self, source: String) -> RuleSelection {
         let bucket = self
             .destination
-            .unwrap_or_else(|| own_name(&source).to_owned());
+            .unwrap_or_else(|| without_tenant(&source).to_owned());
         RuleSelection {
             bucket: BucketRef::named(source),
             to: Destination {

@@ -20,9 +20,10 @@ use std::rc::Rc;
 use bytes::Bytes;
 use minikv_base::ids::{BucketId, GroupId, VShard};
 use minikv_base::types::content::Content;
-use minikv_base::types::{Part, Version, VersionSelector};
+use minikv_base::types::{Bucket, Part, Version, VersionSelector};
 use minikv_model::config::Environment;
 use minikv_model::object::encryption::stored_ring::StoredRing;
+use minikv_model::object::name::split_tenant;
 use minikv_node::backup::{PayloadPiece, frame_names};
 use minikv_proto::backup::{Packed, Page};
 use minikv_state::entry::crc64;
@@ -117,9 +118,12 @@ impl BackupReader {
         keyring_of(&self.manifest.store)
     }
 
+    /// Finds a bucket by root's name for it.
     pub async fn bucket(&self, name: &str) -> Result<BucketId, Failure> {
-        let rows = self.row(None, keys::directory_bucket(name)).await?;
-        let found = read::bucket_by_name(&rows, name).map_err(invalid)?;
+        let found = match split_tenant(name) {
+            Some((tenant, bucket)) => self.bucket_of_tenant(tenant, bucket).await?,
+            None => self.stored_bucket(name).await?,
+        };
         found.map(|bucket| bucket.id).ok_or_else(|| {
             let what = format!("backup {} has no bucket {name}", self.name());
             let fix = format!(
@@ -128,6 +132,25 @@ impl BackupReader {
             );
             Failure::new(Exit::NotFound, what).fix(fix)
         })
+    }
+
+    async fn stored_bucket(&self, name: &str) -> Result<Option<Bucket>, Failure> {
+        let rows = self.row(None, keys::directory_bucket(name)).await?;
+        read::bucket_by_name(&rows, name).map_err(invalid)
+    }
+
+    async fn bucket_of_tenant(&self, tenant: &str, name: &str) -> Result<Option<Bucket>, Failure> {
+        if let Some(own) = self.stored_bucket(&format!("{tenant}/{name}")).await? {
+            return Ok(Some(own));
+        }
+        let Some(shared) = self.stored_bucket(name).await? else {
+            return Ok(None);
+        };
+        let rows = self
+            .row(None, keys::directory_tenant(shared.tenant))
+            .await?;
+        let owner = read::tenant(&rows, shared.tenant).map_err(invalid)?;
+        Ok(owner.filter(|owner| owner.name == tenant).map(|_| shared))
     }
 
     /// The next objects in a range of `keys::currents`, which then begins after them. `None` at its

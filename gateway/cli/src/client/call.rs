@@ -67,8 +67,9 @@ impl ClientCall {
         self
     }
 
+    /// `TENANT/BUCKET` is sent as `TENANT:BUCKET`, because a slash would start the key.
     pub fn bucket(mut self, bucket: &str) -> ClientCall {
-        self.path = format!("/{}", encode(bucket, false));
+        self.path = format!("/{}", encode(&bucket.replacen('/', ":", 1), false));
         self
     }
 

@@ -44,6 +44,7 @@ Running the command again writes only new and changed objects. Keys that are not
 Examples:
   minikv export photos ./photos
   minikv export photos/2026/ ./photos
+  minikv export photos ./photos --tenant acme
   # Export from a stopped server, even a damaged one
   minikv export photos ./photos --stopped --data-dir /mnt/old-disk
   # Get one file back from a backup, without a server

@@ -63,6 +63,7 @@ use source::{Servers, SourceArgs};
 use tokio::sync::{OnceCell, Semaphore, mpsc};
 use transfer::{Transfer, at_source, expect, is_transient};
 
+use super::bucket_tenant;
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
@@ -94,6 +95,9 @@ pub struct ImportArgs {
     /// Name of the destination bucket, if different from the source bucket
     #[arg(long, value_name = "NAME", requires = "bucket")]
     into: Option<String>,
+    /// Tenant that owns the destination buckets; requires the root key
+    #[arg(long, value_name = "NAME", value_parser = bucket_tenant::tenant_name, conflicts_with = "iam")]
+    tenant: Option<String>,
     /// Also copy MinIO's users, groups, policies, access keys and quotas; FILE is an archive from `mc admin cluster iam export`
     #[arg(long, value_name = "FILE")]
     iam: Option<Option<PathBuf>>,
@@ -194,6 +198,11 @@ impl Import<'_> {
         let (left, mut refused) = (NotCopied::default(), None);
         for bucket in &buckets {
             let into = self.args.into.as_ref().unwrap_or(bucket);
+            let into = &match &self.args.tenant {
+                Some(tenant) => bucket_tenant::qualified(tenant, into)
+                    .map_err(|why| Failure::new(Exit::Usage, why))?,
+                None => into.clone(),
+            };
             let report = Report::new(self.output, bucket, into, self.args.dry_run);
             match self.bucket(bucket, into, &report).await {
                 Ok(()) => {}

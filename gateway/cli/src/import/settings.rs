@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use http::Method;
+use minikv_model::object::name::without_tenant;
 use minikv_service::outbound::xml::Element;
 
 use super::report::Report;
@@ -109,7 +110,7 @@ impl Buckets<'_> {
         self.copy_notifications(report).await?;
         // Copy the policy last, because it might deny writes.
         match self.read_to_copy(POLICY, report).await? {
-            Some(_) if self.from != self.into => {
+            Some(_) if self.from != without_tenant(self.into) => {
                 let why = format!(
                     "it refers to bucket {}; put it at the destination with the new bucket name",
                     self.from
@@ -117,7 +118,7 @@ impl Buckets<'_> {
                 report.setting(POLICY.0, why);
             }
             Some(document) => {
-                if let Some(warning) = policy::warning(&document, self.into) {
+                if let Some(warning) = policy::warning(&document, self.from) {
                     report.advise(&warning, policy::REVIEW);
                 }
                 self.copy(POLICY, policy::standard(document), report)

@@ -62,6 +62,22 @@ pub fn check_bucket_name(name: &str) -> Result<(), NameError> {
     }
 }
 
+/// Splits `TENANT:BUCKET` or `TENANT/BUCKET`, the names that root has for a tenant's bucket.
+pub fn split_tenant(name: &str) -> Option<(&str, &str)> {
+    name.split_once([':', '/'])
+}
+
+/// The name that a bucket has within its tenant.
+pub fn without_tenant(name: &str) -> &str {
+    split_tenant(name).map_or(name, |(_, bucket)| bucket)
+}
+
+/// Whether the name consists of a tenant and a valid bucket name.
+pub fn is_tenant_bucket(name: &str) -> bool {
+    split_tenant(name)
+        .is_some_and(|(tenant, bucket)| !tenant.is_empty() && broken_rule(bucket).is_none())
+}
+
 /// Prefixes and suffixes that S3 reserves.
 const RESERVED_STARTS: [&str; 2] = ["xn--", "sthree-"];
 const RESERVED_ENDS: [&str; 5] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];

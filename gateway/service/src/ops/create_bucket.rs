@@ -12,6 +12,7 @@ use crate::ops::bucket_acl::{check_cluster, ownership_of};
 use crate::ops::bucket_settings::settings_of;
 use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, CreateBucket, CreateBucketError, Versioning};
+use crate::tenancy::tenant::may_name_tenants;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CreateBucketCall {
@@ -29,15 +30,24 @@ pub struct CreateBucketCall {
 /// S3's original region, where recreating a bucket that you already own succeeds.
 const FORGIVING_REGION: &str = "us-east-1";
 
-/// Creates a bucket in the caller's tenant. Returns after every group knows about it.
+/// Creates a bucket in the caller's tenant, or in the one that root names as `TENANT:BUCKET`. Returns
+/// after every group knows about it.
 ///
 /// Many programs create their bucket on every start. In `us-east-1` that succeeds if the existing
 /// bucket has every requested setting.
 pub async fn create_bucket(
     ctx: &OpContext,
     caller: &Caller,
-    request: CreateBucketCall,
+    mut request: CreateBucketCall,
 ) -> Result<Bucket, OpError> {
+    let mut of_tenant = None;
+    if let Some((tenant, name)) = request.name.split_once(':')
+        && may_name_tenants(caller)
+    {
+        of_tenant = Some(authorize::as_tenant(ctx, caller, tenant).await?);
+        request.name = name.to_owned();
+    }
+    let caller = of_tenant.as_ref().unwrap_or(caller);
     let enables_acls = request.ownership.is_some_and(Ownership::has_acls);
     let ownership = request.ownership.unwrap_or(ctx.default_ownership());
     let ownership = ownership.has_acls().then_some(ownership);

@@ -13,7 +13,7 @@ use crate::ops::{OpContext, OpError, authorize};
 use crate::store::{AccountId, GatewayStore, KvError, Limit, TenantId, TenantUsage, Usage};
 use crate::tenancy::history::{Sample, StoredUsage};
 use crate::tenancy::paging::TableReader;
-use crate::tenancy::tenant::is_system;
+use crate::tenancy::tenant::{bucket_for_root, is_system};
 
 /// The tenant or bucket that a quota applies to.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -289,7 +289,7 @@ async fn find(
     let look = |view: &IdentityView<'_>| {
         let (bucket, tenant) = match whose {
             QuotaSubject::Tenant(name) => (None, view.tenant_named(name)?),
-            QuotaSubject::Bucket(name) => match view.bucket(name)? {
+            QuotaSubject::Bucket(name) => match bucket_for_root(view, name)? {
                 Some(bucket) => (Some(bucket.id), view.tenant(bucket.tenant)?),
                 None => return Ok(None),
             },

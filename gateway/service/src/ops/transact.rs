@@ -231,10 +231,19 @@ async fn find_buckets<'a>(
     caller: &'a Caller,
     named: Vec<(TransactItem, BucketRef)>,
 ) -> Result<Buckets<'a>, TransactError> {
-    let mut found = Vec::with_capacity(named.len());
+    let mut found: Buckets<'a> = Vec::with_capacity(named.len());
     for (item, bucket) in named {
         let visit = authorize::find(ctx, caller, &bucket).await;
-        found.push((bucket, visit.map_err(blame(item))?));
+        let visit = visit.map_err(blame(item))?;
+        // `check_shape` compares names to find keys that are written twice.
+        if found
+            .iter()
+            .any(|(known, other)| other.id == visit.id && known.name != bucket.name)
+        {
+            let what = "the transaction uses two names for this bucket".to_owned();
+            return Err(blame(item)(OpError::Request(what)));
+        }
+        found.push((bucket, visit));
     }
     Ok(found)
 }

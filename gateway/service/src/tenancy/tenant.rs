@@ -4,12 +4,16 @@
 //!   tenant acme, own names      its callers say   backups      the directory says   acme/backups
 //!   all other tenants            all callers say   photos       the directory says   photos
 //! ```
-//! Always true: an S3 bucket name never contains `/`. So neither an anonymous caller nor a caller
-//! from another tenant can name a bucket in a tenant's own namespace.
+//! Root can use the directory's names. It can also write `TENANT:BUCKET` for a bucket of either kind
+//! of tenant, which works where a slash would start the key.
+//!
+//! Always true: an S3 bucket name never contains `/` or `:`. So neither an anonymous caller nor a
+//! caller from another tenant can name a bucket in a tenant's own namespace.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use minikv_cluster::kv::{Bucket, EngineError, IdentityView, Tenant};
 use minikv_model::auth::principal::{Principal, PrincipalRole};
 use serde::{Deserialize, Serialize};
 
@@ -47,15 +51,46 @@ impl TenantSettings {
 /// bucket with this name.
 pub fn directory_name<'a>(who: &Principal, name: &'a str) -> Option<Cow<'a, str>> {
     match &who.own_names {
-        _ if name.contains('/') => is_root(who).then_some(Cow::Borrowed(name)),
+        _ if name.contains('/') => may_name_tenants(who).then_some(Cow::Borrowed(name)),
         Some(tenant) => Some(Cow::Owned(format!("{tenant}/{name}"))),
         None => Some(Cow::Borrowed(name)),
     }
 }
 
-/// Root manages all buckets, and uses their directory names.
-fn is_root(who: &Principal) -> bool {
-    who.role == PrincipalRole::Root
+/// Whether the caller can put a tenant in a bucket's name. A session with a policy cannot, because
+/// the policy's bucket names would apply to the buckets of every tenant.
+pub fn may_name_tenants(who: &Principal) -> bool {
+    who.role == PrincipalRole::Root && who.policies().next().is_none()
+}
+
+/// The tenant with this name, unless it belongs to the server itself.
+pub fn find_tenant(view: &IdentityView<'_>, name: &str) -> Result<Option<Tenant>, EngineError> {
+    Ok(view.tenant_named(name)?.filter(|_| !is_system(name)))
+}
+
+/// The bucket of a tenant, by the name that the tenant's users have for it.
+pub fn bucket_of_tenant(
+    view: &IdentityView<'_>,
+    tenant: &Tenant,
+    name: &str,
+) -> Result<Option<Bucket>, EngineError> {
+    let found = if TenantSettings::decode(&tenant.settings).own_names {
+        view.bucket(&format!("{}/{name}", tenant.name))?
+    } else {
+        view.bucket(name)?
+    };
+    Ok(found.filter(|bucket| bucket.tenant == tenant.id))
+}
+
+/// The bucket that root calls `name`: its directory name, or `TENANT:BUCKET`.
+pub fn bucket_for_root(view: &IdentityView<'_>, name: &str) -> Result<Option<Bucket>, EngineError> {
+    let Some((tenant, name)) = name.split_once(':') else {
+        return view.bucket(name);
+    };
+    match find_tenant(view, tenant)? {
+        Some(tenant) => bucket_of_tenant(view, &tenant, name),
+        None => Ok(None),
+    }
 }
 
 /// The tenant's own name for the bucket whose directory name is `name`.

@@ -26,6 +26,7 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 pub(super) use early_read::{find_with_version, reads_early};
+use futures::future::BoxFuture;
 use minikv_model::auth::acl;
 use minikv_model::auth::caller::{Caller, Override};
 use minikv_model::auth::condition_values::ObjectContext;
@@ -43,7 +44,7 @@ use minikv_model::object::tags::Tags;
 use parking_lot::Mutex;
 pub(super) use rules::{Actions, damaged_settings};
 use rules::{BucketRulesCache, judge};
-pub(super) use service::{BucketVisibility, open_browsing, open_listing, open_service};
+pub(super) use service::{BucketVisibility, as_tenant, open_browsing, open_listing, open_service};
 pub(super) use suspension::confirm_caller;
 pub(super) use upload::{
     UploadAccess, initiator_entry, open_completion, open_own_upload, open_upload,
@@ -54,7 +55,7 @@ use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, GatewayStore, Version};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::identity::Identities;
-use crate::tenancy::tenant::{directory_name, own_name};
+use crate::tenancy::tenant::{bucket_for_root, directory_name, may_name_tenants, own_name};
 
 /// The store, reachable only through authorization.
 pub(super) struct GuardedStore {
@@ -170,9 +171,18 @@ pub(super) async fn find<'a>(
         let found = Box::pin(find_confirmed(vault, caller, &name, asked)).await;
         return found.map_err(unseen);
     }
-    let facts = vault.look_up(&name).await.map_err(unseen)?;
+    let facts = if names_tenant(caller, &name) {
+        vault.look_up_in_tenant(&name).await?
+    } else {
+        vault.look_up(&name).await.map_err(unseen)?
+    };
     let suspensions = Suspensions::default();
     ResolvedBucket::new(vault, Cow::Borrowed(caller), asked, facts, suspensions)
+}
+
+/// Whether root uses the form `TENANT:BUCKET`. For other callers, no bucket has such a name.
+fn names_tenant(who: &Principal, name: &str) -> bool {
+    name.contains(':') && may_name_tenants(who)
 }
 
 /// Hides from anonymous callers whether a bucket exists.
@@ -264,6 +274,15 @@ impl GuardedStore {
         let bucket = found.ok_or_else(|| no_such_bucket(own_name(name)))?;
         let suspension = self.identities.suspension(bucket.tenant, revision).await;
         Ok((bucket, suspension.map_err(failed)?))
+    }
+
+    fn look_up_in_tenant<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Bucket, OpError>> {
+        Box::pin(async move {
+            let kv = self.store.kv();
+            let found = kv.identities(|view| bucket_for_root(view, name)).await;
+            let found = found.map_err(|error| OpError::kv(error, name, ""))?;
+            found.ok_or_else(|| no_such_bucket(name))
+        })
     }
 }
 
@@ -624,20 +643,22 @@ impl<'a> AuthorizedBucket<'a> {
         let vault = self.visit.vault;
         let caller = self.visit.caller.clone();
         let mut suspensions = self.visit.suspensions;
-        let facts = match asked.name == self.name {
-            true => Bucket {
-                name: self.directory_name().to_owned(),
+        let unseen = |error| unseen(&caller, error);
+        let name = directory_name(&caller, &asked.name);
+        let name = name.ok_or_else(|| unseen(no_such_bucket(&asked.name)))?;
+        // Root can copy between two buckets that their tenants call the same.
+        let facts = if name == self.directory_name() {
+            Bucket {
+                name: name.into_owned(),
                 ..self.visit.facts.clone()
-            },
-            false => {
-                let unseen = |error| unseen(&caller, error);
-                let name = directory_name(&caller, &asked.name);
-                let name = name.ok_or_else(|| unseen(no_such_bucket(&asked.name)))?;
-                let found = Box::pin(vault.look_up_with_suspension(&name)).await;
-                let (source, suspension) = found.map_err(unseen)?;
-                suspensions.of_bucket = suspension;
-                source
             }
+        } else if names_tenant(&caller, &name) {
+            vault.look_up_in_tenant(&name).await?
+        } else {
+            let found = Box::pin(vault.look_up_with_suspension(&name)).await;
+            let (source, suspension) = found.map_err(unseen)?;
+            suspensions.of_bucket = suspension;
+            source
         };
         ResolvedBucket::new(vault, caller, asked, facts, suspensions)
     }

@@ -3,16 +3,18 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::condition_values::ObjectContext;
 use minikv_model::auth::permit::{AccessTarget, Action, BucketRules, permit};
+use minikv_model::auth::principal::Principal;
 use minikv_model::auth::suspension::AccessKind;
 
 use super::rules::{Actions, judge};
 use super::{GuardedStore, confirm_caller, no_such_bucket};
 use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, GatewayStore};
-use crate::tenancy::tenant::directory_name;
+use crate::tenancy::tenant::{TenantSettings, directory_name, find_tenant, may_name_tenants};
 
 /// The store, for a call that is not about an existing bucket.
 pub(in crate::ops) struct Service<'a> {
@@ -36,6 +38,32 @@ pub(in crate::ops) async fn open_service<'a>(
     Ok(Service {
         vault: &ctx.inner.vault,
         caller,
+    })
+}
+
+/// Lets root act as a tenant, so that the tenant owns what it creates.
+pub(in crate::ops) fn as_tenant<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    name: &'a str,
+) -> BoxFuture<'a, Result<Caller, OpError>> {
+    Box::pin(async move {
+        if !may_name_tenants(caller) {
+            return Err(OpError::Denied);
+        }
+        let kv = ctx.inner.vault.store.kv();
+        let found = kv.identities(|view| find_tenant(view, name)).await;
+        let Some(tenant) = found.map_err(|error| OpError::kv(error, "", ""))? else {
+            let why = format!("The tenant {} does not exist", name.escape_debug());
+            return Err(OpError::Request(why));
+        };
+        let has_own_names = TenantSettings::decode(&tenant.settings).own_names;
+        let who = Principal::tenant_admin(&caller.access_key, tenant.id)
+            .with_own_names(has_own_names.then_some(name));
+        Ok(caller
+            .as_now(Arc::new(who))
+            .into_owned()
+            .ignoring_suspension())
     })
 }
 

@@ -15,6 +15,7 @@ use crate::ops::OpContext;
 use crate::outbound::progress;
 use crate::outbound::watermark::{self, Watermark};
 use crate::tenancy::identity::change::ChangeError;
+use crate::tenancy::tenant::bucket_for_root;
 
 /// Counting stops at this limit.
 const MOST_COUNTED: u64 = 10_000;
@@ -183,9 +184,10 @@ async fn waiting(
     }
 }
 
-/// The links of a bucket, given its name in the directory.
+/// The links of a bucket, given root's name for it.
 async fn link_names(kv: &Kv, bucket: &str) -> Result<Vec<String>, ChangeError> {
-    let links = wanted(kv.bucket(bucket).await?.into_iter().collect());
+    let found = kv.identities(|view| bucket_for_root(view, bucket)).await?;
+    let links = wanted(found.into_iter().collect());
     if links.is_empty() {
         return Err(ChangeError::NotFound(format!(
             "no bucket {bucket} is replicated; list replicated buckets with minikv replication status, or add rules with PutBucketReplication"
@@ -213,7 +215,7 @@ pub async fn dismiss_failures(
     Ok(total)
 }
 
-/// Starts a resync of a whole bucket, given its name in the directory. Returns the number of
+/// Starts a resync of a whole bucket, given root's name for it. Returns the number of
 /// destinations.
 pub async fn start_resync(ctx: &OpContext, bucket: &str) -> Result<usize, ChangeError> {
     let kv = ctx.outbound().kv();

@@ -19,6 +19,7 @@ use minikv_base::env::{memory, task};
 use minikv_base::ids::TenantId;
 use minikv_model::auth::principal::account_number;
 use minikv_model::object::dates;
+use minikv_model::object::name::split_tenant;
 use serde_json::Value;
 
 use super::Audit;
@@ -26,6 +27,7 @@ use super::batch::{self, Name};
 use super::objects::{Backwards, page, read_batches};
 use super::search::{AuditRecords, RecordFilter, Search};
 use crate::store::{Bucket, GatewayStore, KvError};
+use crate::tenancy::tenant::find_tenant;
 
 /// The value of `after` that requests the first page of the newest records.
 pub const END: &str = "end";
@@ -167,6 +169,10 @@ pub enum SearchError {
         "these records are too large or too far back for one response; request fewer, use minikv audit search, or upgrade the client"
     )]
     TooLarge,
+    #[error(
+        "there is no tenant {0}; to find the records of a deleted tenant, search for the bucket's name alone"
+    )]
+    NoSuchTenant(String),
     #[error(transparent)]
     Kv(#[from] KvError),
 }
@@ -205,6 +211,10 @@ impl Audit {
         only: Option<TenantId>,
         left: SearchLimits,
     ) -> Result<AuditPage, SearchError> {
+        let owner = match search.bucket.as_deref().and_then(split_tenant) {
+            Some((tenant, _)) => Some((tenant, self.account_of(tenant, only).await?)),
+            None => None,
+        };
         let Some(bucket) = self.bucket().await? else {
             return Ok(AuditPage::default());
         };
@@ -215,6 +225,7 @@ impl Audit {
             filter: RecordFilter {
                 search,
                 account: account.as_deref(),
+                owner: owner.as_ref().map(|(name, id)| (*name, id.as_str())),
             },
             from_ms: search.since.unwrap_or(0).saturating_sub(SPAN_MS),
             to_ms: search.until.unwrap_or(u64::MAX).saturating_add(SPAN_MS),
@@ -230,6 +241,16 @@ impl Audit {
         }
         page.sort();
         Ok(page)
+    }
+
+    /// A tenant's administrators cannot find out which other tenants exist.
+    async fn account_of(&self, name: &str, only: Option<TenantId>) -> Result<String, SearchError> {
+        let kv = self.inner.store.kv();
+        let found = kv.identities(|view| find_tenant(view, name)).await?;
+        found
+            .filter(|tenant| only.is_none_or(|own| own == tenant.id))
+            .map(|tenant| account_number(tenant.id))
+            .ok_or_else(|| SearchError::NoSuchTenant(name.to_owned()))
     }
 }
 

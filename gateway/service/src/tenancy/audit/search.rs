@@ -3,6 +3,7 @@
 //! Elsewhere: reading the trail (`pages`).
 
 use minikv_model::object::dates;
+use minikv_model::object::name::{split_tenant, without_tenant};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -21,6 +22,7 @@ pub struct Search {
     pub since: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<u64>,
+    /// `BUCKET` matches that name in every tenant, and `TENANT:BUCKET` or `TENANT/BUCKET` in one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bucket: Option<String>,
     /// The object key.
@@ -79,11 +81,15 @@ impl Search {
             let mut names = fields.flat_map(|(field, _)| Affected::names(record, field));
             names.any(|name| matches(wanted, Some(name)))
         });
+        let bucket = self.bucket.as_deref().is_none_or(|wanted| {
+            let named = at("/requestParameters/bucketName");
+            matches(wanted, named) || matches(without_tenant(wanted), named.map(without_tenant))
+        });
         outcome
             && affected
+            && bucket
             && self.since.is_none_or(|since| time >= since)
             && self.until.is_none_or(|until| time <= until)
-            && is(&self.bucket, &["/requestParameters/bucketName"])
             && is(&self.key, &["/requestParameters/key"])
             && is(&self.action, &["/eventName"])
             && is(&self.request, &["/requestID"])
@@ -135,6 +141,28 @@ pub(super) struct RecordFilter<'a> {
     pub search: &'a Search,
     /// If set, only this tenant's records are shown.
     pub account: Option<&'a str>,
+    /// The name and account of the tenant in `Search::bucket`.
+    pub owner: Option<(&'a str, &'a str)>,
+}
+
+/// Whether a record's bucket belongs to this tenant. A request that did not reach an existing bucket
+/// counts for the tenant that it names, or else for its caller's.
+fn is_owned_by(record: &Value, (tenant, account): (&str, &str)) -> bool {
+    let at = |path: &str| {
+        let text = record.pointer(path).and_then(Value::as_str);
+        text.filter(|text| !text.is_empty())
+    };
+    if let Some(recipient) = at("/recipientAccountId") {
+        return recipient == account;
+    }
+    let in_bucket = at("/requestParameters/bucketName").and_then(split_tenant);
+    match in_bucket
+        .map(|(named, _)| named)
+        .or(at("/requestParameters/tenantName"))
+    {
+        Some(named) => named == tenant,
+        None => at("/userIdentity/accountId") == Some(account),
+    }
 }
 
 impl RecordFilter<'_> {
@@ -155,8 +183,12 @@ impl RecordFilter<'_> {
             "refused" => "errorCode",
             code => code,
         });
-        let filters = [request, key, user, affected, bucket, action].map(Option::as_deref);
-        let texts = filters.into_iter().chain([outcome, self.account]).flatten();
+        let filters = [request, key, user, affected, action].map(Option::as_deref);
+        let bucket = bucket.as_deref().map(without_tenant);
+        let texts = filters
+            .into_iter()
+            .chain([bucket, outcome, self.account])
+            .flatten();
         let is_escaped = |one: char| one.is_control() || one == '"' || one == '\\';
         texts
             .map(|text| text.trim_end_matches('*'))
@@ -170,7 +202,8 @@ impl RecordFilter<'_> {
             Some(account) => seen_by(account, record)?,
             None => record,
         };
-        self.search.takes(&record).then_some(record)
+        let is_owned = self.owner.is_none_or(|owner| is_owned_by(&record, owner));
+        (is_owned && self.search.takes(&record)).then_some(record)
     }
 }
 
@@ -223,6 +256,7 @@ mod tests {
             let sight = RecordFilter {
                 search: &search,
                 account: Some("7"),
+                owner: None,
             };
             sight.shown(record.clone())
         };

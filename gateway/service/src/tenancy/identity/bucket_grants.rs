@@ -27,7 +27,7 @@ use super::minio_attachments::PolicyHolder;
 use super::permissions::{PolicySource, StoredUser};
 use super::rights::Rights;
 use super::{Identities, PolicyText, indexes, policy_text, rows};
-use crate::tenancy::tenant::TenantSettings;
+use crate::tenancy::tenant::bucket_of_tenant;
 
 // Stored grants are recognized by their contents, so these lists cannot change.
 const READ: &[Action] = &[
@@ -245,15 +245,10 @@ impl GrantChange<'_> {
             &name,
             &settled!(parse(text.as_bytes(), Dialect::Aws))
         ));
-        let found = if TenantSettings::decode(&tenant.settings).own_names {
-            view.bucket(&format!("{of}/{bucket}"))?
-        } else {
-            view.bucket(bucket)?
-        };
-        if found.is_none_or(|found| found.tenant != tenant.id) {
+        if bucket_of_tenant(view, tenant, bucket)?.is_none() {
             refuse!(
                 NotFound,
-                "tenant {of} has no bucket {bucket}; create it with a key of that tenant, or share another tenant's bucket with a bucket policy"
+                "tenant {of} has no bucket {bucket}; create it in that tenant, or share another tenant's bucket with a bucket policy"
             );
         }
         match policy_text(view, tenant.id, &name)? {
