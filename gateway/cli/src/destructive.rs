@@ -10,9 +10,9 @@ use super::connection::ConnectionArgs;
 use super::output::{Output, note};
 
 /// The last word of such a command.
-const VERBS: [&str; 12] = [
+const VERBS: [&str; 13] = [
     "apply", "confirm", "delete", "detach", "disable", "drain", "purge", "recover", "remove",
-    "replace", "revoke", "rewind",
+    "replace", "revoke", "rewind", "suspend",
 ];
 /// Commands that work on local files.
 const LOCAL: [&str; 2] = ["profile", "recover"];

@@ -93,6 +93,7 @@ mod standby;
 mod stat;
 mod status;
 mod tenant;
+mod tenant_purge;
 mod time_argument;
 mod token;
 mod txn;
@@ -168,7 +169,7 @@ enum Command {
     Quota(quota::QuotaArgs),
     /// Show storage usage by tenant and bucket
     Usage(usage::UsageArgs),
-    /// List, create and delete tenants (accounts that own users, keys and buckets)
+    /// Create, suspend, export and delete tenants (accounts that own users, keys and buckets)
     Tenant(tenant::TenantArgs),
     /// List, create, disable and delete users
     User(user::UserArgs),

@@ -1,8 +1,11 @@
 //! `minikv tenant`: manages tenants.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 use http::Method;
-use minikv_admin::http::identity::{TenantRequest, Tenants};
+use minikv_admin::http::identity::TenantRequest;
+use minikv_admin::http::tenants::{SuspensionRequest, TenantList};
 use serde_json::Value;
 
 use super::client::ClientCall;
@@ -13,6 +16,7 @@ use super::exit::Failure;
 use super::identity::{print, with_json};
 use super::ls::to_the_second;
 use super::output::Output;
+use super::{export, tenant_purge};
 
 #[derive(Args, Debug)]
 pub struct TenantArgs {
@@ -41,17 +45,66 @@ enum TenantCommand {
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
-    /// Delete a tenant that has no buckets, users or policies
-    #[command(after_help = "Examples:\n  minikv tenant delete acme")]
+    /// Deny all requests by a tenant's users and to its buckets, except root's
+    #[command(
+        after_help = "No key or policy changes, so `minikv tenant resume` restores all access.\n\nExamples:\n  minikv tenant suspend acme\n  minikv tenant suspend acme --read-only"
+    )]
+    Suspend {
+        /// Tenant name
+        name: String,
+        /// Deny only changes, so that downloads continue
+        #[arg(long)]
+        read_only: bool,
+        #[command(flatten)]
+        target: Box<ConnectionArgs>,
+    },
+    /// End a tenant's suspension
+    #[command(after_help = "Examples:\n  minikv tenant resume acme")]
+    Resume {
+        /// Tenant name
+        name: String,
+        #[command(flatten)]
+        target: Box<ConnectionArgs>,
+    },
+    /// Write a tenant's buckets as directories, and its declared state as a file
+    #[command(
+        after_help = "Requires the root key. Running the command again writes only new and changed objects. Old versions and secret keys are not exported.\n\nExamples:\n  minikv tenant export acme ./acme"
+    )]
+    Export {
+        /// Tenant name
+        name: String,
+        /// Output directory; created if necessary
+        dir: PathBuf,
+        #[command(flatten)]
+        target: Box<ConnectionArgs>,
+    },
+    /// Delete an empty tenant, or a suspended one with everything that it owns
+    #[command(
+        after_help = "Examples:\n  minikv tenant delete acme\n  minikv tenant suspend acme\n  minikv tenant delete acme --purge"
+    )]
     Delete {
         /// Tenant name
         name: String,
+        /// Also delete its buckets, objects, users and policies, except locked versions; requires the root key
+        #[arg(long)]
+        purge: bool,
+        /// Do not ask for confirmation
+        #[arg(long, requires = "purge")]
+        yes: bool,
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
 }
 
 const PATH: &str = "/admin/v1/tenants";
+
+/// A request for a resource of a tenant.
+pub fn call(method: Method, tenant: &str, resource: &str) -> ClientCall {
+    ClientCall::new(method)
+        .path(PATH)
+        .part(tenant)
+        .part(resource)
+}
 
 pub async fn run(args: TenantArgs, output: Output) -> Result<(), Failure> {
     match args.what {
@@ -66,19 +119,49 @@ pub async fn run(args: TenantArgs, output: Output) -> Result<(), Failure> {
             output.answer(|| format!("created tenant {}", request.name), || done)
         }
         TenantCommand::Ls { target } => {
-            let Tenants { tenants } =
+            let TenantList { tenants } =
                 read_list(&target, ClientCall::new(Method::GET).path(PATH)).await?;
-            let header = ["tenant", "account", "users", "created"];
+            let header = ["tenant", "account", "users", "created", "state"];
             print(output, header, &tenants, |tenant| {
+                let state = match &tenant.suspension {
+                    None => "active",
+                    Some(suspension) if suspension.read_only => "suspended (read-only)",
+                    Some(_) => "suspended",
+                };
                 [
-                    tenant.name.clone(),
-                    tenant.account.clone(),
-                    tenant.users.to_string(),
-                    to_the_second(&tenant.created),
+                    tenant.line.name.clone(),
+                    tenant.line.account.clone(),
+                    tenant.line.users.to_string(),
+                    to_the_second(&tenant.line.created),
+                    state.to_owned(),
                 ]
             })
         }
-        TenantCommand::Delete { name, target } => {
+        TenantCommand::Suspend {
+            name,
+            read_only,
+            target,
+        } => {
+            let call = call(Method::PUT, &name, "suspension");
+            let done: Value =
+                ask(&target, with_json(call, &SuspensionRequest { read_only })).await?;
+            let mode = if read_only { " (read-only)" } else { "" };
+            output.answer(|| format!("suspended tenant {name}{mode}"), || done)
+        }
+        TenantCommand::Resume { name, target } => {
+            let done: Value = ask(&target, call(Method::DELETE, &name, "suspension")).await?;
+            output.answer(|| format!("resumed tenant {name}"), || done)
+        }
+        TenantCommand::Export { name, dir, target } => {
+            export::tenant::run(&name, &dir, &target, output).await
+        }
+        TenantCommand::Delete {
+            name,
+            purge: true,
+            yes,
+            target,
+        } => tenant_purge::run(&name, yes, &target, output).await,
+        TenantCommand::Delete { name, target, .. } => {
             let call = ClientCall::new(Method::DELETE).path(PATH).part(&name);
             let done: Value = ask(&target, call.once()).await?;
             output.answer(|| format!("deleted tenant {name}"), || done)

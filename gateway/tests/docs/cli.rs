@@ -67,6 +67,9 @@ const TOPICS: [(&str, &[&str]); 18] = [
         &[
             "tenant create",
             "tenant ls",
+            "tenant suspend",
+            "tenant resume",
+            "tenant export",
             "tenant delete",
             "user create",
             "user ls",

@@ -5,10 +5,11 @@
 
 use minikv_admin::http::buckets::AllBuckets;
 use minikv_admin::http::groups::UserGroups;
-use minikv_admin::http::identity::{AccessKeys, Policies, Tenants, Users};
+use minikv_admin::http::identity::{AccessKeys, Policies, Users};
 use minikv_admin::http::providers::SignInSessions;
 use minikv_admin::http::quotas::AllUsage;
 use minikv_admin::http::replication::Links;
+use minikv_admin::http::tenants::TenantList;
 use minikv_model::config::Environment;
 use minikv_service::tenancy::audit::verify::Verified;
 use minikv_service::tenancy::paging::{END, FIRST, NEXT_PAGE, PAGE};
@@ -38,7 +39,7 @@ paged!(
     Links.replication,
     Policies.policies,
     SignInSessions.sessions,
-    Tenants.tenants,
+    TenantList.tenants,
     UserGroups.groups,
     Users.users
 );

@@ -12,6 +12,7 @@
 mod file_names;
 mod from_backup;
 mod stopped;
+pub mod tenant;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
