@@ -710,3 +710,32 @@ fn zip_download_needs_the_whole_session_and_read_permission() {
         assert!(denied.body.contains("a/b/2"), "{}", denied.body);
     }
 }
+
+#[test]
+fn suspension_applies_to_sign_ins_open_sessions_and_zip_downloads() {
+    let (home, server, _) = start_by(Server::start_node);
+    let [boss, guest] = crate::suspension::create_tenants(home.path());
+    let pages = [&boss, &guest].map(|key| Page::sign_in(&server, key));
+    let credentials = json!({ "access_key": boss.access_key, "secret_key": boss.secret_key });
+    let selection = json!({ "prefix": "", "names": [] });
+    for (command, may_read, _) in crate::suspension::STATES {
+        crate::groups::cli(home.path(), command);
+        let origin = [("origin", &*pages[0].origin)];
+        let (path, body) = ("/console/v1/session", credentials.to_string());
+        let mut answers = vec![
+            ask(&server.http, "POST", path, &origin, &body),
+            pages[0].ask("GET", "/admin/v1/users", ""),
+        ];
+        for page in &pages {
+            let form = format!("proof={}&selection={selection}", page.proof);
+            answers.push(page.ask("POST", "/console/v1/archives/files", &form));
+        }
+        for answer in answers {
+            if may_read {
+                assert_eq!(answer.status, 200, "{command}: {}", answer.body);
+            } else {
+                assert_eq!((answer.status, &*answer.code()), (403, "AccountProblem"));
+            }
+        }
+    }
+}

@@ -53,6 +53,7 @@ mod secrets;
 mod sso;
 mod standby;
 mod summary;
+mod suspension;
 mod tls;
 mod traces;
 mod verify_repair_compact;

@@ -304,6 +304,8 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ),
         ("POST", "/admin/v1/erasure/scheme/auto"),
         ("GET", "/admin/v1/tenants"),
+        ("DELETE", "/admin/v1/tenants/acme/suspension"),
+        ("GET", "/admin/v1/tenants/acme/purge"),
         ("DELETE", "/admin/v1/tenants/acme"),
         ("GET", "/admin/v1/users"),
         ("DELETE", "/admin/v1/users/alice"),

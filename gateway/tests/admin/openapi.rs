@@ -16,7 +16,7 @@ use crate::names::matches_route;
 const POLICY: &str = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::photos/*"}}"#;
 
 /// Method, path and body, in an order in which they can succeed. `HOME` stands for the test's directory,
-/// and `NOW` for the current time.
+/// `NOW` for the current time, and `ACCOUNT` for the last account number in a response.
 const ASKED: &[(&str, &str, &str)] = &[
     ("GET", "/livez", ""),
     ("GET", "/readyz", ""),
@@ -311,6 +311,21 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("DELETE", "/admin/v1/users/alice?tenant=acme", ""),
     ("DELETE", "/admin/v1/policies/photos", ""),
     ("DELETE", "/admin/v1/tenants/acme", ""),
+    ("GET", "/admin/v1/tenants/bolt/purge", ""),
+    ("PUT", "/admin/v1/tenants/bolt/suspension", "{}"),
+    ("DELETE", "/admin/v1/tenants/bolt/suspension", ""),
+    (
+        "PUT",
+        "/admin/v1/tenants/bolt/suspension",
+        r#"{"read_only":true}"#,
+    ),
+    ("GET", "/admin/v1/tenants", ""),
+    ("GET", "/admin/v1/tenants/bolt/purge", ""),
+    (
+        "POST",
+        "/admin/v1/tenants/bolt/purge",
+        r#"{"account":"ACCOUNT"}"#,
+    ),
     ("DELETE", "/admin/v1/buckets/demo", ""),
 ];
 
@@ -349,10 +364,16 @@ fn every_response_matches_the_document() {
     let encoded_home = encode(home.path().to_str().unwrap(), false);
     cli(home.path(), "bucket create versioned");
     cli(home.path(), "bucket versioning versioned enable");
+    cli(home.path(), "tenant create bolt");
+    let mut account = String::new();
     let now = rfc3339(UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
     for (method, path, body) in asked {
         let path = &*path.replace("NOW", &now).replace("HOME", &encoded_home);
-        let (status, said) = root.ask(&server, method, path, body);
+        let body = body.replace("ACCOUNT", &account);
+        let (status, said) = root.ask(&server, method, path, &body);
+        if let Some(number) = said["account"].as_str() {
+            number.clone_into(&mut account);
+        }
         let route = route(&document, path);
         let operation = &document["paths"][route][method.to_lowercase()];
         let response = &operation["responses"][status.to_string()];

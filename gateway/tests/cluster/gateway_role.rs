@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use minikv_tests::Poller;
 use minikv_tests::load::LoadHistory;
+use minikv_tests::s3::S3;
 use minikv_tests::server::{Server, Setup};
 
 use super::world::{Cluster, fill, invitation, set, setup, verify};
@@ -129,4 +130,38 @@ async fn gateway_token_cannot_add_a_node_and_can_be_revoked() {
     let refused = setup.start().await.err().unwrap();
     assert!(refused.contains("revoked"), "{refused}");
     verify(&known, &node).await;
+}
+
+/// Each server has cached the previous state when the next request arrives.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn suspension_applies_to_the_next_request_on_every_node_and_gateway() {
+    let cluster = Cluster::start().await;
+    let setup = gateway(&cluster.setups[0], &gateway_invitation(cluster.any()));
+    let serving = setup.start().await.unwrap();
+    let command = |node: usize, line: &str| {
+        let words: Vec<&str> = line.split(' ').collect();
+        cluster.server(node).command(&words).unwrap()
+    };
+    command(0, "tenant create acme");
+    command(0, "user create boss --tenant acme --policy tenant-admin");
+    let key = command(0, "access-key create --user boss --tenant acme");
+    let [access_key, secret_key] =
+        ["access_key", "secret_key"].map(|name| key[name].as_str().unwrap());
+    let servers = (0..3).map(|node| cluster.server(node)).chain([&serving]);
+    let clients: Vec<S3> = servers
+        .map(|server| S3::new(server.s3_addr(), access_key, secret_key))
+        .collect();
+    assert!(clients[0].create_bucket("files").await.ok().is_some());
+    for node in 0..3 {
+        for (line, status) in [("tenant resume acme", 200), ("tenant suspend acme", 403)] {
+            command(node, line);
+            for client in &clients {
+                let put = client.put("files", "a", "x".into()).await;
+                assert_eq!(put.status().map(u16::from), Some(status), "{}", put.tell());
+            }
+        }
+    }
+    let purged = command(1, "tenant delete acme --purge --yes");
+    assert_eq!(purged["done"], "deleted", "{purged}");
 }

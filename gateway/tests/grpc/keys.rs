@@ -8,12 +8,14 @@ use minikv_proto::kv::write::{self, Change};
 use minikv_proto::kv::{
     BatchRequest, BatchResponse, Check, Condition, DeleteRequest, DeleteResponse, GetManyRequest,
     GetManyResponse, GetRequest, GetResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
-    RenewRequest, RenewResponse, TransactRequest, TransactResponse, Write,
+    RenewRequest, RenewResponse, TransactRequest, TransactResponse, WatchRequest, Write,
 };
 use tonic::{Code, Status};
 
-use super::World;
 use super::client::Client;
+use super::{World, basic};
+use crate::groups::cli;
+use crate::suspension::{STATES, create_tenants};
 
 pub fn get(key: &str) -> GetRequest {
     GetRequest {
@@ -292,4 +294,94 @@ async fn range_pages_fit_the_default_client_message_limit() {
         (1..5).contains(&whole.count()),
         "values that do not fit are omitted"
     );
+}
+
+fn watch_files() -> WatchRequest {
+    WatchRequest {
+        bucket: "files".to_owned(),
+        after: "now".to_owned(),
+        ..WatchRequest::default()
+    }
+}
+
+/// Makes a call that succeeds if the caller may use the bucket `files`.
+async fn sample_call(client: &Client, name: &str) -> Result<(), Status> {
+    let key = "files/a".to_owned();
+    let writes = writes(&[("files/a", Some("v"))]);
+    match name {
+        "Get" => client.call(name, get(&key)).await,
+        "GetMany" => client.call(name, GetManyRequest { keys: vec![key] }).await,
+        "Range" => {
+            let range = RangeRequest {
+                bucket: "files".to_owned(),
+                ..RangeRequest::default()
+            };
+            client.call(name, range).await
+        }
+        "Put" => client.call(name, put(&key, "v")).await,
+        "Renew" => {
+            let renew = RenewRequest {
+                key,
+                lasts: Some(Lasts::ForEver(true)),
+                condition: None,
+            };
+            client.call(name, renew).await
+        }
+        "Delete" => {
+            let condition = None;
+            client.call(name, DeleteRequest { key, condition }).await
+        }
+        "Batch" => client.call(name, BatchRequest { writes }).await,
+        "Transact" => {
+            let checks = Vec::new();
+            client.call(name, TransactRequest { checks, writes }).await
+        }
+        "Watch" | "WatchValues" => client.stream::<()>(name, watch_files()).await.map(drop),
+        _ => panic!("add {name} to this test"),
+    }
+}
+
+#[tokio::test]
+async fn every_call_follows_the_suspension_of_the_bucket_owner() {
+    let world = World::start(&[]).await;
+    let dir = world.home.path();
+    let clients = create_tenants(dir).map(|key| world.client.with(&basic(&key)));
+    let names = include_str!("../../../proto/minikv/kv.proto")
+        .lines()
+        .filter_map(|line| line.trim_start().strip_prefix("rpc ")?.split('(').next());
+    for (command, may_read, may_write) in STATES {
+        cli(dir, command);
+        for name in names.clone() {
+            let is_read = ["Get", "Range", "Watch"]
+                .iter()
+                .any(|verb| name.starts_with(verb));
+            let is_allowed = if is_read { may_read } else { may_write };
+            let denial = (Code::PermissionDenied, Some("AccountProblem".to_owned()));
+            for client in &clients {
+                sample_call(&world.client, "Put").await.unwrap();
+                let refused = sample_call(client, name).await.err();
+                assert_eq!(
+                    refused.map(|status| (status.code(), told(&status, "minikv-code"))),
+                    (!is_allowed).then(|| denial.clone()),
+                    "{command}: {name}"
+                );
+            }
+        }
+    }
+
+    let mut streams = Vec::new();
+    for name in ["Watch", "WatchValues"] {
+        streams.push(clients[0].stream::<()>(name, watch_files()).await.unwrap());
+    }
+    cli(dir, "tenant suspend acme");
+    sample_call(&world.client, "Put").await.unwrap();
+    for mut stream in streams {
+        let end = loop {
+            match stream.message().await {
+                Ok(message) => assert!(message.is_some()),
+                Err(status) => break status,
+            }
+        };
+        assert!(end.message().contains("is suspended"), "{end:?}");
+    }
 }

@@ -328,6 +328,34 @@ fn watch_ends_when_list_permission_is_lost() {
     assert!(!rest.contains("hidden"), "{rest}");
 }
 
+#[test]
+fn watches_and_listeners_end_when_the_bucket_owner_is_suspended() {
+    let world = World::start(&[]);
+    let [boss, guest] = crate::suspension::create_tenants(world.dir());
+    let watches = [&boss, &guest].map(|key| {
+        let secret = basic(key);
+        let headers = [("authorization", &*secret)];
+        Stream::open(&world.server.http, "/kv/v1/files?watch=now", &headers)
+    });
+    let (s3, path) = (&world.server.s3, "/files?events=s3:ObjectCreated:*");
+    let signed = boss.sign(s3, "s3", "GET", path, b"");
+    let signed: Vec<(&str, &str)> = signed.iter().map(|(n, v)| (&**n, &**v)).collect();
+    let listener = Stream::open(s3, path, &signed);
+    assert!(listener.head.contains(" 200 "), "{}", listener.head);
+
+    ok(world.dir(), &["tenant", "suspend", "acme"]);
+    world.put("/kv/v1/files/hidden", "1");
+    for watch in watches {
+        assert!(watch.head.contains(" 200 "), "{}", watch.head);
+        let rest = watch.rest();
+        assert!(rest.contains("is suspended"), "{rest}");
+        assert!(!rest.contains("hidden"), "{rest}");
+    }
+    assert!(!listener.rest().contains("hidden"));
+    let again = Stream::open(s3, path, &signed);
+    assert!(again.head.contains(" 403 "), "{}", again.head);
+}
+
 /// The stream that `mc watch` reads.
 #[test]
 fn minio_listeners_receive_s3_event_records() {

@@ -368,3 +368,24 @@ fn redefinition_that_a_claim_can_name_cannot_be_removed() {
     // MinIO has no built-in policy of this name to fall back to.
     cli(dir, "policy delete admin@minio");
 }
+
+#[test]
+fn users_of_a_suspended_tenant_cannot_sign_in_and_a_purge_deletes_their_provider() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let (server, issuer) = (Server::start(dir, &[]), Issuer::start());
+    cli(dir, "tenant create acme");
+    issuer.add(dir, "corp --tenant acme --policy-claim policy");
+    let sign_in = || assume(&server, "corp", &issuer.token(json!({})));
+    sign_in().unwrap();
+    cli(dir, "tenant suspend acme");
+    assert_error(sign_in(), "the account is suspended");
+    cli(dir, "tenant resume acme");
+    sign_in().unwrap();
+
+    cli(dir, "tenant suspend acme");
+    cli(dir, "tenant delete acme --purge --yes");
+    for list in ["idp ls --json", "user ls --json", "session ls --json"] {
+        assert_eq!(cli(dir, list), "", "{list}");
+    }
+}

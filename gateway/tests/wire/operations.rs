@@ -2,7 +2,9 @@
 
 use http::Method;
 use minikv::auth::principal::Principal;
+use minikv::tenancy::identity::rights::Rights;
 
+use crate::process::five_nodes;
 use crate::wire::world::*;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -170,6 +172,29 @@ const OPERATIONS: [(&str, &str, &str, ExpectedResponse); 112] = [
     ("PostObject", "POST /bucket", "", Other),
 ];
 
+/// The request of a row of `OPERATIONS`, for a test that expects it to change nothing.
+fn sample_call<'a>(
+    world: &'a World,
+    name: &str,
+    request: &str,
+    body: &str,
+    upload: &str,
+) -> Call<'a> {
+    let (method, uri) = request.split_once(' ').unwrap();
+    let uri = uri.replace("{upload}", upload).replace("{second}", upload);
+    let mut call = world.request(method.parse().unwrap(), &uri);
+    if !body.is_empty() {
+        let list = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>x</ETag></Part></CompleteMultipartUpload>";
+        call = call.body(body.replace("{list}", list));
+    }
+    match name {
+        "CopyObject" | "UploadPartCopy" => call.with("x-amz-copy-source", "/bucket/key"),
+        "GetObjectAttributes" => call.with("x-amz-object-attributes", "ETag"),
+        "PutBucketAcl" | "PutObjectAcl" => call.with("x-amz-acl", "private"),
+        _ => call,
+    }
+}
+
 /// No operation is left open by accident: a user of another tenant and an anonymous user are denied
 /// on every call.
 #[tokio::test(flavor = "multi_thread")]
@@ -188,23 +213,7 @@ async fn every_operation_denies_other_tenants_and_anonymous_users() {
         if matches!(answer, Refused | Other) {
             continue;
         }
-        let (method, uri) = request.split_once(' ').unwrap();
-        let uri = uri
-            .replace("{upload}", &upload)
-            .replace("{second}", &upload);
-        let call = || {
-            let mut call = world.request(method.parse().unwrap(), &uri);
-            if !body.is_empty() {
-                let list = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>x</ETag></Part></CompleteMultipartUpload>";
-                call = call.body(body.replace("{list}", list));
-            }
-            match name {
-                "CopyObject" | "UploadPartCopy" => call.with("x-amz-copy-source", "/bucket/key"),
-                "GetObjectAttributes" => call.with("x-amz-object-attributes", "ETag"),
-                "PutBucketAcl" | "PutObjectAcl" => call.with("x-amz-acl", "private"),
-                _ => call,
-            }
-        };
+        let call = || sample_call(&world, name, request, body, &upload);
         let anonymous = call().payload(Payload::Anonymous).send().await;
         let stranger = call().by(("STRANGER", "a-strangers-secret")).send().await;
         // These calls concern the caller's own buckets.
@@ -223,6 +232,83 @@ async fn every_operation_denies_other_tenants_and_anonymous_users() {
     }
     assert_eq!(world.get("/bucket/key").send().await.text(), "x");
     assert_eq!(world.get("/bucket?tagging").send().await.status, 404);
+    world.stop().await;
+}
+
+/// The bucket is public, so only the suspension denies the requests of others.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_operation_follows_the_suspension_of_the_bucket_owner() {
+    if five_nodes::skips("a gateway cannot suspend a tenant") {
+        return;
+    }
+    const ACME: (&str, &str) = ("ACME", "the-owners-secret");
+    const BOLT: (&str, &str) = ("BOLT", "a-strangers-secret");
+    let world = World::start().await;
+    for (name, (key, secret)) in [("acme", ACME), ("bolt", BOLT)] {
+        let admin = Principal::tenant_admin(key, world.tenant(name).await);
+        world.keys.put(key, secret, admin);
+    }
+    let public = r#"{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:*","Resource":["arn:aws:s3:::bucket","arn:aws:s3:::bucket/*"]}}"#;
+    for call in [
+        world.put("/made"),
+        world.put("/bucket"),
+        world.put("/bucket?policy").body(public),
+        world.put("/bucket/key").body("x"),
+    ] {
+        let reply = call.by(ACME).send().await;
+        assert!(reply.status < 300, "{}", reply.text());
+    }
+    let upload = world.post("/bucket/up?uploads").by(ACME).send().await;
+    let upload = upload.one("UploadId");
+    let root = Principal::root(ACCESS_KEY);
+    let by = Rights {
+        who: &root,
+        all_tenants: true,
+    };
+    let identities = world.ops.identities();
+    for (name, request, body, answer) in OPERATIONS {
+        if matches!(answer, Refused | Other) {
+            continue;
+        }
+        let is_read = request.starts_with("GET") || request.starts_with("HEAD");
+        let has_bucket = request.contains("/bucket");
+        let send = async |who: &str| {
+            let call = sample_call(&world, name, request, body, &upload);
+            let call = match who {
+                "owner" => call.by(ACME),
+                "stranger" => call.by(BOLT),
+                _ => call.payload(Payload::Anonymous),
+            };
+            call.send().await
+        };
+        for read_only in [false, true] {
+            let suspended = identities.suspend_tenant(by, "acme", read_only);
+            suspended.await.unwrap();
+            for who in ["owner", "stranger", "anonymous"] {
+                if who != "owner" && !has_bucket {
+                    continue;
+                }
+                let reply = send(who).await;
+                let said = format!("{name}, {who}, read-only {read_only}: {}", reply.text());
+                if read_only && is_read {
+                    assert!(reply.code() != "AccountProblem", "{said}");
+                    assert!(who != "owner" || reply.status != 403, "{said}");
+                } else if who == "owner" || name.ends_with("Object") {
+                    assert_eq!(reply.status, 403, "{said}");
+                    let is_named = reply.one("Message").contains("is suspended");
+                    assert!(is_named || request.starts_with("HEAD"), "{said}");
+                } else {
+                    // No policy can give some actions to another tenant.
+                    assert!([403, 405].contains(&reply.status), "{said}");
+                }
+            }
+        }
+    }
+    world.store("/bucket/by-root", "x").await;
+    identities.resume_tenant(by, "acme").await.unwrap();
+    let anonymous = world.put("/bucket/new").payload(Payload::Anonymous);
+    assert_eq!(anonymous.body("x").send().await.status, 200);
+    assert_eq!(world.get("/bucket/key").by(ACME).send().await.text(), "x");
     world.stop().await;
 }
 

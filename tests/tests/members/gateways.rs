@@ -13,10 +13,12 @@ use minikv_core::kv::{
 };
 use minikv_core::node::{Cluster, ClusterVersion, GatewayTokens, Joining, Node, NodeOptions};
 use minikv_proto::peer::{self, ask, message::Content};
+use minikv_state::cluster_version::SUSPENSIONS;
 use minikv_tests::cluster::drives::small_packs;
-use minikv_tests::cluster::nodes::{CLUSTER, DATA_GROUPS, usual_latency};
+use minikv_tests::cluster::nodes::{CLUSTER, DATA_GROUPS, Nodes, usual_latency};
 use minikv_tests::cluster::objects::{content, put_bytes};
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
+use minikv_tests::cluster::trace::Trace;
 
 use crate::members::world::{VALUES, World, get, key_of, until};
 
@@ -31,6 +33,10 @@ impl Gateway {
     }
 
     pub async fn join(net: &SimNet, token: u32) -> Gateway {
+        Gateway::join_as(net, token, ClusterVersion::NEWEST).await
+    }
+
+    async fn join_as(net: &SimNet, token: u32, build: ClusterVersion) -> Gateway {
         let this = NodeId::of_gateway(token, &[5; 32]).0;
         let env = Env {
             disk: Arc::new(MemoryDisk::default()),
@@ -38,6 +44,7 @@ impl Gateway {
         };
         let mut options = NodeOptions::new("/gateway");
         options.data_groups = DATA_GROUPS;
+        options.newest_version = build;
         options.limits.segment_bytes = Some(4 << 20);
         // The same limits as the simulated nodes, whose segments are short.
         options.limits.inline_bytes = 8 << 10;
@@ -339,5 +346,47 @@ fn node_without_groups_waits_for_each_silent_peer_only_once() {
         world.net.tap(|_| Delivery::Normal);
         let lost: Vec<u64> = lost.try_iter().collect();
         assert!(lost.len() >= 2 && lost[0] != lost[1], "{lost:?}");
+    });
+}
+
+/// A build of cluster version 18 would keep serving a suspended tenant.
+#[test]
+#[ignore = "slow"]
+fn suspension_is_unavailable_while_an_older_node_or_gateway_serves() {
+    Sim::new(35).run(async {
+        let (old, net) = (ClusterVersion(18), SimNet::new(35));
+        let nodes = Nodes::new(35, 3, net.clone(), Trace::default());
+        (1..=3).for_each(|node| nodes.set_newest_version(node, old));
+        (1..=3).for_each(|node| nodes.start(node));
+        let world = World::from_started(nodes, net).await;
+        world.nodes.upgrade().await.unwrap();
+        let check = async || world.node(1).kv().require_version(SUSPENSIONS).await;
+        for node in 1..=3 {
+            let refused = check().await.unwrap_err().to_string();
+            assert!(refused.contains("minikv cluster upgrade"), "{refused}");
+            world.restart_as(node, ClusterVersion::NEWEST).await;
+        }
+
+        (1..=3).for_each(|node| allow(&world, node, &[1, 2]));
+        let gateway = Gateway::join_as(&world.net, 1, old).await;
+        until("the gateway serves", || gateway.node.ready().is_ok()).await;
+        gateway.node.wait_until_accepted().await;
+        let refused = world.nodes.upgrade().await.unwrap_err();
+        assert!(refused.contains("the gateway at"), "{refused}");
+        check().await.unwrap_err();
+
+        gateway.scope.kill();
+        until("the gateway is gone", || {
+            world.node(1).gateways().is_empty()
+        })
+        .await;
+        world.nodes.upgrade().await.unwrap();
+        let is_upgraded = |node| world.node(node).cluster_version() > old;
+        until("all nodes know", || (1..=3).all(is_upgraded)).await;
+        check().await.unwrap();
+        let late = Gateway::join_as(&world.net, 2, old).await;
+        until("it is refused", || late.node.refused().is_some()).await;
+        let why = late.node.refused().unwrap();
+        assert!(why.contains("supports cluster version 18"), "{why}");
     });
 }

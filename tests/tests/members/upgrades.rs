@@ -273,7 +273,7 @@ const NEW: ClusterVersion = ClusterVersion(OLD.0 + 1);
 
 impl World {
     /// Stops a node, and starts it with another build.
-    async fn restart_as(&self, node: u64, build: ClusterVersion) {
+    pub(super) async fn restart_as(&self, node: u64, build: ClusterVersion) {
         self.nodes.crash(node, None);
         self.nodes.set_newest_version(node, build);
         self.nodes.start(node);
