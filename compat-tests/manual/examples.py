@@ -126,6 +126,27 @@ def access_control(node: Machine, *_: Machine) -> None:
     expect("hello", node.run("curl localhost:9000/photos/a.jpg"))
 
 
+def hosting(node: Machine, *_: Machine) -> None:
+    page = "guides/hosting.md"
+    node.start()
+    access, secret = re.findall(r"(?:access|secret) key +(\S+)", node.follow(page, "tenant create"))
+    node.values = {"KEY_ID=...": f"KEY_ID={access}", "ACCESS_KEY=...": f"ACCESS_KEY={secret}"}
+    as_root = node.variables
+    node.follow(page, "bucket create")
+    as_alice, node.variables = node.variables, as_root
+    expect("acme", node.follow(page, "usage --month"))
+    expect("resumed tenant acme", node.follow(page, "tenant resume"))
+    expect(block(page, "not exported", "text"), node.follow(page, "tenant export"))
+    expect("hello", node.run("cat acme-export/reports/january.txt"))
+
+    node.variables = as_alice
+    expect("hello", node.run("minikv get reports/january.txt"))
+    expect("is suspended", node.attempt("minikv put reports/february.txt README.md").stderr)
+    node.variables = as_root
+    expect(block(page, "deleted tenant", "text"), node.follow(page, "--purge"))
+    assert "acme" not in node.run("minikv tenant ls")
+
+
 def declared_state_and_rewind(node: Machine, *_: Machine) -> None:
     node.start()
     node.write("state.toml", block("guides/apply.md", "[[buckets]]", "toml"))
@@ -333,6 +354,7 @@ SCENARIOS: list[Callable[..., None]] = [
     readme,
     first_steps_and_troubleshooting,
     access_control,
+    hosting,
     declared_state_and_rewind,
     openid_connect,
     ldap,
