@@ -55,6 +55,7 @@ mod secrets;
 mod sso;
 mod standby;
 mod summary;
+mod suspension;
 mod temporary_server;
 mod tls;
 mod traces;

@@ -13,7 +13,7 @@ use crate::tenancy::bucket::BucketRef;
 pub const MAX_KEYS: usize = 1_000;
 /// Concurrent deletes per call if each needs its own entry: enough to share fsyncs, but few enough
 /// not to starve other calls.
-const AT_ONCE: usize = 64;
+pub(super) const AT_ONCE: usize = 64;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DeleteObjects {
@@ -75,10 +75,15 @@ pub async fn delete_objects(
             }
         }
     });
-    Ok(futures::stream::iter(deletes)
+    let outcomes: Vec<DeleteOutcome> = futures::stream::iter(deletes)
         .buffered(at_once)
         .collect()
-        .await)
+        .await;
+    // A suspension concerns the whole request, so the client gets a 403 that names it.
+    if caller.suspension_denial().is_some() && outcomes.iter().all(|one| one.result.is_err()) {
+        return Err(OpError::Denied);
+    }
+    Ok(outcomes)
 }
 
 /// The ETag of an entry as DeleteObject would send it, for the condition key `s3:if-match`.

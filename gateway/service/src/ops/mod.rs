@@ -58,6 +58,7 @@ mod plain_values;
 pub mod point_in_time;
 mod prepare_import;
 mod public_access;
+pub mod purge_tenant;
 mod put_object;
 mod put_object_tagging;
 mod quotas;
@@ -99,6 +100,7 @@ pub use bucket_settings::{
 };
 pub use bucket_website::{
     delete_bucket_website, get_bucket_website, published_website, put_bucket_website,
+    website_with_suspensions,
 };
 pub use complete_multipart_upload::{
     CompleteMultipartUpload, CompleteReply, complete_multipart_upload,
@@ -240,7 +242,7 @@ impl OpContext {
             inner: Arc::new(Inner {
                 federation: Federation::new(store.kv().clone(), identities.clone()),
                 metering: Arc::new(Metering::new(store.clone())),
-                vault: GuardedStore::new(store),
+                vault: GuardedStore::new(store, identities.clone()),
                 keys,
                 tokens,
                 ring,

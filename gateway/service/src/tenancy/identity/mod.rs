@@ -35,6 +35,7 @@ pub mod access_keys;
 pub mod action_grants;
 pub mod bucket_grants;
 pub mod change;
+pub(crate) mod departure;
 pub mod groups;
 mod indexes;
 pub(crate) mod key_counts;
@@ -53,6 +54,7 @@ pub mod sealed;
 pub mod sessions;
 pub mod sign_in;
 pub mod subject;
+pub mod suspensions;
 #[cfg(test)]
 mod tests;
 pub mod users;
@@ -106,6 +108,7 @@ pub struct Identities {
     /// When all keys and markers were last checked for deleted owners.
     swept_ms: Arc<AtomicU64>,
     key_counts: Arc<tokio::sync::Mutex<Arc<key_counts::KeyCounts>>>,
+    suspensions: Arc<RwLock<suspensions::SuspensionCache>>,
 }
 
 /// An access key and its related rows, read from one view. Its policies are not parsed yet.
@@ -133,6 +136,7 @@ impl Identities {
             ring,
             swept_ms: Arc::default(),
             key_counts: Arc::default(),
+            suspensions: Arc::default(),
         }
     }
 
