@@ -90,6 +90,15 @@ export function Confirm({ title, children, action, word, close, work, safe = fal
   <//>`;
 }
 
+/** An input drops line breaks, so one that the user did not edit gives its original value. @param {HTMLFormElement} form */
+function readFields(form) {
+  const inputs = [...form.querySelectorAll("input")].filter(({ defaultValue }) => /[\r\n]/.test(defaultValue));
+  return [...new FormData(form)].map(([name, value]) => {
+    const unedited = inputs.find((input) => input.name === name && input.value === value && input.defaultValue.replace(/[\r\n]/g, "") === value);
+    return [name, unedited?.defaultValue ?? String(value)];
+  });
+}
+
 /**
  * A dialog with a form. `send` receives the field values by name.
  *
@@ -99,8 +108,8 @@ export function Form({ title, action, close, send, children, wide, aside }) {
   const { busy, run, alert } = useAction();
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
-    const data = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    run(() => send(/** @type {Fields} */ (Object.fromEntries(data)), (name) => data.getAll(name).map(String)));
+    const fields = readFields(/** @type {HTMLFormElement} */ (event.target));
+    run(() => send(Object.fromEntries(fields), (wanted) => fields.filter(([name]) => name === wanted).map(([, value]) => value)));
   };
   return html`<${Dialog} title=${title} close=${close} wide=${wide}>
     <form onSubmit=${submit}>

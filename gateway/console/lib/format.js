@@ -14,17 +14,26 @@ export function bytes(count) {
 }
 
 /**
- * Parses "10 GiB", "500 GB", "1.5g" or "0"; returns `null` if invalid. As on the command line, GB is 1000³ bytes, and GiB and G are 1024³.
+ * Parses "10 GiB", "500 GB", "1.5g" or "0"; returns `null` if invalid. GB is 1000³ bytes, and GiB and G are 1024³. A fraction of a byte is
+ * dropped. Must match gateway/model/src/config/size.rs.
  *
  * @param {string} text
  */
 export function readBytes(text) {
-  const found = /^\s*(\d+(?:\.\d+)?)\s*([kmgtp]?)(i?)(b?)\s*$/i.exec(text);
-  if (!found || (found[3] && !found[2])) return null;
-  const [, digits, letter, binary, unit] = found;
-  const power = " kmgtp".indexOf(letter.toLowerCase() || " ");
-  const count = Math.round(Number(digits) * (unit && !binary ? 1000 : 1024) ** power);
+  const [, whole, fraction = "", letter, binary, unit] = /^\s*(?=\.?\d)(\d*)(?:\.(\d*))?\s*(?:([kmgtp])(i?))?(b?)\s*$/i.exec(text) ?? [];
+  if (whole === undefined || (fraction && !letter)) return null;
+  const factor = (unit && !binary ? 1000n : 1024n) ** BigInt(" kmgtp".indexOf(letter?.toLowerCase() ?? " "));
+  const count = Number((BigInt(whole + fraction) * factor) / 10n ** BigInt(fraction.length));
   return Number.isSafeInteger(count) ? count : null;
+}
+
+/** Parses "100 MB/s", "100 MB" or "100 Mbit/s" as bytes per second; returns `null` if invalid. @param {string} text */
+export function readRate(text) {
+  const size = text.trim().replace(/\/s$/i, "");
+  if (!/bit$/i.test(size)) return readBytes(size);
+  const bits = readBytes(size.slice(0, -"it".length));
+  // Rounding down could give 0, which means no limit.
+  return bits === null ? null : Math.ceil(bits / 8);
 }
 
 /**

@@ -1,4 +1,6 @@
 // The dialog that sets the quota of a tenant or bucket.
+//
+// Always true: a field that the user did not edit keeps the limit that is stored at the time of saving.
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "./api.js";
@@ -17,6 +19,12 @@ function objectsFor(size) {
   return Math.max(1000, Math.floor(size / 1024));
 }
 
+/** The limits as the form shows them. An object limit that follows from the size is blank. @param {Quota} quota */
+function toFields({ limit_bytes: size, limit_objects: objects }) {
+  const isImplied = size !== undefined && objects === objectsFor(size);
+  return { bytes: size === undefined ? "" : exactBytes(size), objects: isImplied ? "" : String(objects ?? "") };
+}
+
 /** The bytes in a size field, or `undefined` if it is blank. @param {string} text */
 export function parseSize(text) {
   const size = text.trim() ? readBytes(text) : undefined;
@@ -26,9 +34,10 @@ export function parseSize(text) {
 
 /** @param {{ kind: "tenants" | "buckets", quota: Quota, close: () => void, reload: () => void }} props */
 export function QuotaForm({ kind, quota, close, reload }) {
-  const { name, limit_bytes: size, limit_objects: objects } = quota;
-  const isLimited = size !== undefined || objects !== undefined;
-  const comesAlong = size !== undefined && objects === objectsFor(size);
+  const { name } = quota;
+  const isLimited = quota.limit_bytes !== undefined || quota.limit_objects !== undefined;
+  const [shown] = useState(toFields(quota));
+  const [size, setSize] = useState(readBytes(shown.bytes));
   const where = path`/admin/v1/quotas/${kind}/${name}`;
   const done = (/** @type {string} */ words) => {
     tell(words);
@@ -40,10 +49,14 @@ export function QuotaForm({ kind, quota, close, reload }) {
     done(`Removed the quota for "${name}".`);
   };
   const send = async (/** @type {Record<string, string>} */ fields) => {
+    // A PUT replaces both limits.
+    /** @type {Quota} */
+    const stored = await ask("GET", where);
+    const wanted = fields.bytes === shown.bytes ? stored.limit_bytes : parseSize(fields.bytes);
+    const objects = fields.objects === shown.objects ? toFields(stored).objects : fields.objects;
     const asked = new URLSearchParams();
-    const wanted = parseSize(fields.bytes);
     if (wanted !== undefined) asked.set("bytes", String(wanted));
-    if (fields.objects.trim()) asked.set("objects", fields.objects.trim());
+    if (objects) asked.set("objects", objects);
     if (asked.size > 0) {
       await ask("PUT", `${where}?${asked}`);
       done(`Saved the quota for "${name}".`);
@@ -58,11 +71,11 @@ export function QuotaForm({ kind, quota, close, reload }) {
     aside=${isLimited && html`<${Removal} work=${remove} />`}
   >
     <p class="soft">Quotas are enforced exactly. Existing data is kept even if it exceeds the quota. With a quota of 0, no data can be added.</p>
-    <${Field} label="Maximum size" hint=${`Currently ${bytes(quota.bytes)}. Leave blank for no size limit.`}>
-      <input name="bytes" defaultValue=${size === undefined ? "" : exactBytes(size)} placeholder="10 GiB" autofocus autocomplete="off" />
+    <${Field} label="Maximum size" hint=${`Currently ${bytes(quota.bytes)}. Enter a size such as 10 GiB, or clear the field to remove this limit.`}>
+      <input name="bytes" defaultValue=${shown.bytes} onInput=${(/** @type {any} */ event) => setSize(readBytes(event.target.value))} placeholder="No limit" autofocus autocomplete="off" />
     <//>
-    <${Field} label="Maximum objects" hint=${`Currently ${number(quota.objects)}, including all versions. Leave blank to allow one object per KiB of the maximum size (at least 1,000).`}>
-      <input name="objects" type="number" min="0" step="1" defaultValue=${comesAlong ? "" : (objects ?? "")} />
+    <${Field} label="Maximum objects" hint=${`Currently ${number(quota.objects)}, including all versions. If blank, a maximum size allows one object per KiB (at least 1,000).`}>
+      <input name="objects" type="number" min="0" step="1" defaultValue=${shown.objects} placeholder=${size === null ? "No limit" : `${number(objectsFor(size))}, from the maximum size`} />
     <//>
   <//>`;
 }

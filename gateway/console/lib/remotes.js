@@ -48,14 +48,21 @@ export function RemoteField({ kind, session, ...field }) {
   return html`<${SelectField} key=${Boolean(data)} ...${field} options=${plainOptions(data?.map(({ name }) => name) ?? [])} hint=${hint} />`;
 }
 
+/** The part of a target or site that its form writes. @param {any} remote */
+function definition({ url, options, secrets, endpoint, region, access_key, tenants } = {}) {
+  return JSON.stringify([url, options, secrets, endpoint, region, access_key, tenants]);
+}
+
 /** @param {{ type: RemoteType, remote?: Remote, tenants: string[], close: () => void, reload: () => Promise<void> }} props */
 function Editor({ type, remote, tenants, close, reload }) {
   const { noun } = KINDS[type.kind];
   /** @type {import("./dialogs.js").Submit} */
   const send = async (fields, all) => {
     const name = remote?.name ?? type.fullName?.(fields) ?? fields.name.trim();
-    // The same request would replace an existing definition.
-    if (!remote && (await list(type.kind)).some((other) => other.name === name)) throw new Error(`A ${noun} named "${name}" already exists.`);
+    // The request replaces the whole of an existing definition.
+    const stored = (await list(type.kind)).find((other) => other.name === name);
+    if (!remote && stored) throw new Error(`A ${noun} named "${name}" already exists.`);
+    if (definition(stored) !== definition(remote)) throw new Error(`This ${noun} has changed since you opened it. Close the dialog and try again.`);
     await ask("PUT", path`/admin/v1/${type.kind}/${name}`, { ...type.read(fields, remote), tenants: all("tenants") });
     await reload();
     close();

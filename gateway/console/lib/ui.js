@@ -98,6 +98,11 @@ export function Failure({ error, retry }) {
   </div>`;
 }
 
+/** Empty without children, but still present, so that screen readers announce a warning when it appears. @param {{ children?: Child }} props */
+export function Warning({ children }) {
+  return html`<div aria-live="polite">${children && html`<p class="caution">${children}</p>`}</div>`;
+}
+
 /** @param {{ title: string, icon?: import("./icons.js").IconName, children?: Child }} props */
 export function Empty({ title, icon, children }) {
   return html`<div class="empty">

@@ -1,9 +1,11 @@
 // Replication sites, and the status of all replicated buckets.
 
 import { html } from "../vendor/htm-preact.js";
-import { TextArea, TextField } from "../lib/fields.js";
+import { Checkbox, TextArea, TextField } from "../lib/fields.js";
 import { RemotesPage } from "../lib/remotes.js";
 import { ReplicationStatus } from "../lib/replication-status.js";
+
+const usesTls = (/** @type {string} */ endpoint) => /^https:/i.test(endpoint);
 
 /** @type {import("../lib/remotes.js").RemoteType} */
 const SITES = {
@@ -26,8 +28,13 @@ const SITES = {
         <${TextField} label="Secret key" name="secret_key" type="password" autocomplete="new-password" required />
       </div>
       <${TextField} label="Region" name="region" value=${site?.region ?? "us-east-1"} required />
-      <${TextArea} label="CA certificate (optional)" name="ca" hint="In PEM format. If blank, the system's CAs are trusted." />`,
-  read: ({ endpoint, access_key, secret_key, region, ca }) => ({ endpoint, access_key, secret_key, region, ca: ca.trim() || undefined }),
+      <${TextArea} label="CA certificate (optional)" name="ca" hint="In PEM format. If blank, the system's CAs are trusted." />
+      ${site && usesTls(site.endpoint) && html`<div class="field"><${Checkbox} name="system" label="Trust the system's CAs" hint="Removes a stored CA certificate." /></div>`}`,
+  read: ({ endpoint, access_key, secret_key, region, ca, system }, site) => {
+    // The server does not report whether a site has a CA certificate.
+    if (site && usesTls(site.endpoint) && usesTls(endpoint) && !ca.trim() && !system) throw new Error(`Enter the CA certificate again, or select "Trust the system's CAs".`);
+    return { endpoint, access_key, secret_key, region, ca: ca.trim() || undefined };
+  },
 };
 
 export function Page() {

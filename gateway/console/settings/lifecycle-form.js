@@ -14,8 +14,7 @@ import { Field } from "../lib/ui.js";
 /** @param {Rule} rule */
 function toFields({ Prefix, Filter, Expiration, NoncurrentVersionExpiration, AbortIncompleteMultipartUpload }) {
   return {
-    // An input drops line breaks.
-    prefix: (Prefix ?? Filter?.Prefix ?? Filter?.And?.Prefix ?? "").replace(/[\r\n]/g, ""),
+    prefix: Prefix ?? Filter?.Prefix ?? Filter?.And?.Prefix ?? "",
     days: String(Expiration?.Days ?? ""),
     date: Expiration?.Date?.slice(0, 10) ?? "",
     markers: Expiration?.ExpiredObjectDeleteMarker ? "on" : "",
