@@ -5,7 +5,7 @@ import { ask, path } from "../lib/api.js";
 import { Confirm, Dialog, Form } from "../lib/dialogs.js";
 import { Icon } from "../lib/icons.js";
 import { go, link } from "../lib/route.js";
-import { Code, Failure, Field, Head, Loading, Tabs, Tag, tell, useLoad } from "../lib/ui.js";
+import { Code, Failure, Field, Head, Loading, Tabs, Tag, Warning, tell, useLoad } from "../lib/ui.js";
 
 /** @typedef {import("./users.js").Policy} Policy */
 /** @typedef {import("../lib/api.js").Session} Session */
@@ -39,7 +39,14 @@ function Editor({ policy, tenants, session, close, reload }) {
   const isOpen = !policy || mayChange(policy, session);
   const { data, error } = useLoad(load, [policy?.name]);
   const [removes, setRemoves] = useState(false);
+  const [isShared, setShared] = useState(policy !== undefined && policy.tenant === undefined);
   const send = async (/** @type {Record<string, string>} */ { name, tenant, text }) => {
+    if (!policy) {
+      // The same request would replace an existing policy.
+      /** @type {{ policies: Policy[] }} */
+      const { policies } = await ask("GET", "/admin/v1/policies");
+      if (policies.some((other) => other.name === name && (tenant === undefined || (other.tenant ?? "") === tenant))) throw new Error(`A policy named "${name}" already exists.`);
+    }
     await ask("PUT", policy ? at(policy.name, policy.tenant) : at(name, tenant), text);
     tell(`Saved policy "${policy?.name ?? name}".`);
     reload();
@@ -72,13 +79,14 @@ function Editor({ policy, tenants, session, close, reload }) {
     ${error && html`<${Failure} error=${error} />`} ${!data && !error && html`<${Loading} />`}
     ${!policy && html`<${Field} label="Policy name"><input name="name" required pattern="[A-Za-z0-9_.@+\\-]+" maxlength="128" autofocus autocomplete="off" spellcheck=${false} /><//>`}
     ${!policy &&
-    tenants.length > 1 &&
+    tenants.length > 0 &&
     html`<${Field} label="Tenant">
-      <select name="tenant">
-        <option value="">All tenants</option>
+      <select name="tenant" onChange=${(/** @type {any} */ event) => setShared(event.target.value === "")}>
         ${tenants.map((tenant) => html`<option key=${tenant} value=${tenant}>${tenant}</option>`)}
+        <option value="">All tenants</option>
       </select>
     <//>`}
+    <${Warning}>${isShared && "Every tenant's administrator can read a policy for all tenants, including the bucket names in it."}<//>
     ${data && html`<${Field} label="Policy document (IAM JSON)"><textarea name="text" rows="18" spellcheck=${false} defaultValue=${data}></textarea><//>`}
   <//>`;
 }
@@ -86,15 +94,17 @@ function Editor({ policy, tenants, session, close, reload }) {
 /** @param {{ session: Session }} props */
 function List({ session }) {
   const load = async () => {
-    const none = { tenants: /** @type {{ name: string }[]} */ ([]) };
-    const mayChoose = ["minikv:ManageTenants", "minikv:ManageUsers"].every((action) => session.can.includes(action));
-    const [{ policies }, { tenants }] = await Promise.all([ask("GET", "/admin/v1/policies"), mayChoose ? ask("GET", "/admin/v1/tenants") : none]);
-    return { policies: /** @type {Policy[]} */ (policies), tenants: /** @type {{ name: string }[]} */ (tenants).map(({ name }) => name) };
+    const mayChoose = session.can.includes("minikv:ManageTenants");
+    const listed = mayChoose && session.can.includes("minikv:ManageUsers") ? ask("GET", "/admin/v1/tenants") : { tenants: [] };
+    const [{ policies }, { tenants }] = await Promise.all([ask("GET", "/admin/v1/policies"), listed]);
+    const names = /** @type {{ name: string }[]} */ (tenants).map(({ name }) => name);
+    // The first one is preselected.
+    return { policies: /** @type {Policy[]} */ (policies), tenants: mayChoose ? [...new Set(["default", ...names])] : [] };
   };
   const { data, error, reload } = useLoad(load, []);
   const [edited, setEdited] = useState(/** @type {Policy | "new" | undefined} */ (undefined));
   return html`${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
-    <div class="tools"><button class="button primary" onClick=${() => setEdited("new")}><${Icon} name="plus" />Create policy</button></div>
+    <div class="tools"><button class="button primary" disabled=${!data} onClick=${() => setEdited("new")}><${Icon} name="plus" />Create policy</button></div>
     ${data &&
     html`<ul class="cards">
       ${data.policies.map(
