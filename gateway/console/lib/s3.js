@@ -279,6 +279,36 @@ export async function listVersions(bucket, { prefix, after = {}, folders = false
   return { versions, next: more ? next : undefined };
 }
 
+/** @typedef {{ key: string, id: string, began: number }} Upload An incomplete multipart upload. `began` is in milliseconds since 1970. */
+
+/**
+ * @param {string} bucket
+ * @param {{ prefix: string, after?: Record<string, string>, signal?: AbortSignal }} options
+ * @returns {Promise<{ uploads: Upload[], next: Record<string, string> | undefined }>}
+ */
+export async function listUploads(bucket, { prefix, after, signal }) {
+  const found = root(await s3({ bucket, query: { uploads: "", "encoding-type": "url", prefix, ...after }, signal }));
+  const uploads = children(found, "Upload").map((one) => ({ key: decoded(text(one, "Key")), id: text(one, "UploadId"), began: Date.parse(text(one, "Initiated")) }));
+  const next = { "key-marker": decoded(text(found, "NextKeyMarker")), "upload-id-marker": text(found, "NextUploadIdMarker") };
+  return { uploads, next: text(found, "IsTruncated") === "true" ? next : undefined };
+}
+
+/**
+ * The bytes in an upload's parts.
+ *
+ * @param {string} bucket
+ * @param {Upload} upload
+ * @param {AbortSignal} signal
+ */
+export async function uploadSize(bucket, { key, id }, signal) {
+  for (let [size, after] = [0, "0"]; ; ) {
+    const found = root(await s3({ bucket, key, query: { uploadId: id, "part-number-marker": after }, signal }));
+    for (const part of children(found, "Part")) size += Number(text(part, "Size"));
+    if (text(found, "IsTruncated") !== "true") return size;
+    after = text(found, "NextPartNumberMarker");
+  }
+}
+
 /**
  * Returns an object's headers. User-defined metadata has the prefix x-amz-meta-.
  *

@@ -15,6 +15,7 @@ import { Contents } from "./contents.js";
 import { Crumbs } from "./crumbs.js";
 import { Deleted } from "./deleted.js";
 import { downloadItems } from "./download.js";
+import { FolderSize } from "./size.js";
 
 /** @param {{ bucket: string, prefix: string, close: () => void }} props */
 function NewFolder({ bucket, prefix, close }) {
@@ -41,6 +42,7 @@ function UsableFolders({ bucket, prefix, folders }) {
  */
 export function Folder({ bucket, prefix, query, session }) {
   const [creates, setCreates] = useState(false);
+  const [measures, setMeasures] = useState(false);
   const [isOver, setOver] = useState(false);
   const fileInput = useRef(/** @type {HTMLInputElement | null} */ (null));
   const folderInput = useRef(/** @type {HTMLInputElement | null} */ (null));
@@ -98,6 +100,7 @@ export function Folder({ bucket, prefix, query, session }) {
             mayWrite && ["Upload folder", () => folderInput.current?.click()],
             mayWrite && ["Create folder", () => setCreates(true)],
             may("ListBucket") && may("GetObject") && ["Download folder as ZIP", () => downloadItems(bucket, prefix, [{ key: prefix, folder: true }]).catch(tellError)],
+            may("ListBucket") && ["Calculate size", () => setMeasures(true)],
             may("ListBucketVersions") && ["Restore to a point in time", () => go(view("rewind"))],
             may("ListBucketVersions") && ["Snapshots", () => go(link("buckets", `${bucket}/`, { show: "settings", tab: "snapshots" }))],
             may("ListBucket") && ["Watch changes", () => go(view("changes"))],
@@ -112,5 +115,6 @@ export function Folder({ bucket, prefix, query, session }) {
     ${body()}
     ${isOver && html`<div class="drop"><${Icon} name="upload" />Drop to upload to ${visible(prefix) || bucket}</div>`}
     ${creates && html`<${NewFolder} bucket=${bucket} prefix=${prefix} close=${() => setCreates(false)} />`}
+    ${measures && html`<${FolderSize} bucket=${bucket} prefix=${prefix} may=${may} close=${() => setMeasures(false)} />`}
   </div>`;
 }

@@ -79,6 +79,7 @@ const FILES: &[(&str, &[u8])] = files![
     "objects/rewind.js",
     "objects/selection.js",
     "objects/share.js",
+    "objects/size.js",
     "objects/table.js",
     "objects/tags.js",
     "objects/transfer.js",
