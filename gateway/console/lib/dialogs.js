@@ -12,9 +12,9 @@ import { tellError, useUnmountSignal } from "./ui.js";
 /**
  * A native modal dialog: it traps the focus and closes on Escape.
  *
- * @param {{ title: string, close: () => void, children?: Child, wide?: boolean }} props
+ * @param {{ title: string, close: () => void, children?: Child, wide?: boolean, full?: boolean }} props `full`: it fills the window
  */
-export function Dialog({ title, close, children, wide = false }) {
+export function Dialog({ title, close, children, wide = false, full = false }) {
   const own = useRef(/** @type {HTMLDialogElement | null} */ (null));
   useLayoutEffect(() => {
     const before = document.activeElement;
@@ -27,7 +27,7 @@ export function Dialog({ title, close, children, wide = false }) {
   const outside = (/** @type {MouseEvent} */ event) => {
     if (event.target === own.current) close();
   };
-  return html`<dialog ref=${own} class=${wide ? "wide" : ""} aria-label=${visible(title)} onClose=${close} onMouseDown=${outside}>
+  return html`<dialog ref=${own} class=${full ? "full" : wide ? "wide" : ""} aria-label=${visible(title)} onClose=${close} onMouseDown=${outside}>
     <div class="inside">
       <header>
         <h2>${visible(title)}</h2>

@@ -123,12 +123,13 @@ export function Head({ title, about, children }) {
   </header>`;
 }
 
-/** The header of a side panel, which takes the focus when the panel opens. @param {{ title: string, close: () => void }} props */
-export function PanelHeader({ title, close }) {
+/** The header of a side panel, which takes the focus when the panel opens. @param {{ title: string, close: () => void, children?: Child }} props */
+export function PanelHeader({ title, close, children }) {
   const heading = useRef(/** @type {HTMLElement | null} */ (null));
   useLayoutEffect(() => heading.current?.focus({ preventScroll: true }), []);
   return html`<header>
     <h2 ref=${heading} tabindex="-1">${title}</h2>
+    ${children}
     <button class="quiet" aria-label="Close" onClick=${close}><${Icon} name="close" /></button>
   </header>`;
 }

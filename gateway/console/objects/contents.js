@@ -120,7 +120,7 @@ export function Contents({ bucket, prefix, object, can, session, unlisted, child
     listing.reload();
     if (dialog?.kind !== "copy" && dialog?.items.some(({ key, folder }) => (folder ? openKey?.startsWith(key) : key === openKey))) closePanel();
   };
-  const href = (/** @type {Entry} */ { key, folder }) => (folder ? link("buckets", `${bucket}/${key}`) : link("buckets", address, { object: key.slice(prefix.length) }));
+  const href = (/** @type {Item} */ { key, folder }) => (folder ? link("buckets", `${bucket}/${key}`) : link("buckets", address, { object: key.slice(prefix.length) }));
   const noMatch = html`<${Empty} title="No matching objects" icon="search">
     <p>No name ${mode === "prefix" ? "starts with" : "contains"} “${visible(text)}”.</p>
     ${mode !== "deep" && html`<button class="button" onClick=${() => setMode("deep")}>Search all names and subfolders</button>`}
@@ -153,8 +153,9 @@ export function Contents({ bucket, prefix, object, can, session, unlisted, child
       name=${openKey}
       can=${can}
       session=${session}
+      listing=${listing}
       close=${closePanel}
-      changed=${listing.reload}
+      show=${(/** @type {string} */ key) => go(href({ key, folder: false }))}
       act=${(/** @type {string} */ kind) => setDialog({ kind, items: [{ key: openKey, folder: false }] })}
     />`}
     ${dialog?.kind === "delete" && html`<${DeleteItems} bucket=${bucket} prefix=${prefix} items=${dialog.items} close=${() => setDialog(undefined)} done=${done} />`}

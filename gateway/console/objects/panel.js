@@ -13,6 +13,7 @@ import { Preview } from "./preview.js";
 import { Share } from "./share.js";
 import { Tags } from "./tags.js";
 import { Versions } from "./versions.js";
+import { Viewer } from "./viewer.js";
 
 /** @param {{ head: Record<string, string> }} props */
 function Facts({ head }) {
@@ -30,10 +31,10 @@ function Facts({ head }) {
 }
 
 /**
- * @param {{ bucket: string, name: string, can: string[], session: import("../lib/api.js").Session, close: () => void, changed: () => void, act: (dialog: string) => void }} props
- *   `act` opens one of the folder's dialogs for this object
+ * @param {{ bucket: string, name: string, can: string[], session: import("../lib/api.js").Session, listing: import("./listing.js").Listing, close: () => void, show: (key: string) => void, act: (dialog: string) => void }} props
+ *   `show` opens another object's panel. `act` opens one of the folder's dialogs for this object
  */
-export function ObjectPanel({ bucket, name, can, session, close, changed, act }) {
+export function ObjectPanel({ bucket, name, can, session, listing, close, show, act }) {
   const [version, setVersion] = useState(/** @type {string | undefined} */ (undefined));
   const [dialog, setDialog] = useState("");
   const [revision, setRevision] = useState(0);
@@ -41,7 +42,7 @@ export function ObjectPanel({ bucket, name, can, session, close, changed, act })
   const refresh = () => setRevision((count) => count + 1);
   const replaced = () => {
     refresh();
-    changed();
+    listing.reload();
   };
   useEffect(() => whenUploaded((of, key) => of === bucket && key === name && refresh()), []);
   const [mayWrite, mayDelete] = [can.includes("s3:PutObject"), can.includes("s3:DeleteObject")];
@@ -63,12 +64,18 @@ export function ObjectPanel({ bucket, name, can, session, close, changed, act })
       tab.opener = null;
       tab.location.replace(url);
     });
+  const closeViewer = (/** @type {string} */ last) => {
+    setDialog("");
+    show(last);
+  };
   return html`<aside class="panel" aria-label=${visible(name)}>
-    <${PanelHeader} title=${visible(baseName(name))} close=${close} />
+    <${PanelHeader} title=${visible(baseName(name))} close=${close}>
+      <button class="quiet" aria-label="Large preview" title="Large preview" onClick=${() => setDialog("viewer")}><${Icon} name="enlarge" /></button>
+    <//>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!head && !error && html`<${Loading} />`}
     ${head &&
     html`${version && html`<p><${Tag} text="Noncurrent version" /></p>`}
-      <${Preview} key=${head.etag} bucket=${bucket} name=${name} version=${version} type=${head["content-type"] ?? ""} size=${Number(head["content-length"] ?? 0)} />
+      ${dialog !== "viewer" && html`<${Preview} key=${head.etag} bucket=${bucket} name=${name} version=${version} head=${head} />`}
       <div class="actions">
         <button class="button primary" onClick=${download}><${Icon} name="download" />Download</button>
         <button class="button" onClick=${() => setDialog("share")}><${Icon} name="link" />Share</button>
@@ -92,5 +99,6 @@ export function ObjectPanel({ bucket, name, can, session, close, changed, act })
     ${can.includes("s3:ListBucketVersions") &&
     html`<${Versions} key=${revision} bucket=${bucket} name=${name} can=${can} shown=${version} show=${setVersion} changed=${replaced} />`}
     ${dialog === "share" && html`<${Share} bucket=${bucket} name=${name} version=${version} session=${session} close=${() => setDialog("")} />`}
+    ${dialog === "viewer" && html`<${Viewer} bucket=${bucket} first=${name} version=${version} listing=${listing} close=${closeViewer} />`}
   </aside>`;
 }

@@ -32,9 +32,11 @@ function kindOf(key, type) {
 /**
  * Images and media load from the S3 origin and cannot run scripts. Text is never rendered as markup.
  *
- * @param {{ bucket: string, name: string, version: string | undefined, type: string, size: number }} props
+ * @param {{ bucket: string, name: string, version: string | undefined, head: Record<string, string>, fallback?: unknown }} props
+ *   `fallback` is shown for a type that has no preview
  */
-export function Preview({ bucket, name, version, type, size }) {
+export function Preview({ bucket, name, version, head, fallback = null }) {
+  const [type, size] = [head["content-type"] ?? "", Number(head["content-length"] ?? 0)];
   const kind = size === 0 ? "other" : kindOf(name, type);
   const load = async () => {
     if (kind === "other") return "";
@@ -44,7 +46,8 @@ export function Preview({ bucket, name, version, type, size }) {
   const { data, error, reload } = useLoad(load, [bucket, name, version, kind]);
   const [broken, setBroken] = useState(false);
   if (error || broken) return html`<p class="soft">The preview is not available. ${visible(error?.message ?? "The browser cannot display this format.")}</p>`;
-  if (kind === "other" || !data) return null;
+  if (kind === "other") return fallback;
+  if (!data) return null;
   if (kind === "pdf") return html`<iframe class="preview" title="PDF preview" src=${`${data}#toolbar=0&view=FitH`}></iframe>`;
   const failed = () => setBroken(true);
   if (kind === "image") return html`<div class="preview"><img src=${data} alt="" onError=${failed} /></div>`;

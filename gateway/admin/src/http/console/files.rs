@@ -84,6 +84,7 @@ const FILES: &[(&str, &[u8])] = files![
     "objects/tags.js",
     "objects/transfer.js",
     "objects/versions.js",
+    "objects/viewer.js",
     "overview/capacity.js",
     "overview/health.js",
     "overview/page.js",
