@@ -3,7 +3,8 @@
 // Always true: no text in an exported file can become a spreadsheet formula, whether the file is split at commas, semicolons or tabs.
 
 import { ask } from "./api.js";
-import { localInputTime, visible } from "./format.js";
+import { FORMULA_START, csvLine, saveFile } from "./csv.js";
+import { localInputTime } from "./format.js";
 
 /** @param {any} record */
 export function recordUser({ userIdentity: of = {} }) {
@@ -43,14 +44,6 @@ const COLUMNS = {
   "User agent": (record) => record.userAgent,
   "Request ID": (record) => record.requestID,
 };
-
-/** A character that starts a formula, at a position where a cell could start. */
-const FORMULA_START = /((?:^|[,;])[\s"]*)([=+\-@＝＋－＠])/g;
-
-/** @param {(string | undefined)[]} cells */
-function csvLine(cells) {
-  return `${cells.map((cell) => `"${visible(cell ?? "").replace(FORMULA_START, "$1'$2").replaceAll('"', '""')}"`).join(",")}\r\n`;
-}
 
 /** Uses Unicode escapes, so a JSON parser reads the original text. @param {unknown} record */
 function jsonLine(record) {
@@ -105,8 +98,6 @@ export async function exportRecords(filters, format, progress, signal) {
     if (!next) break;
     query.set("after", next);
   }
-  const href = URL.createObjectURL(new Blob([...parts, end]));
-  Object.assign(document.createElement("a"), { href, download: `audit-${localInputTime(Date.now()).slice(0, 10)}.${format}` }).click();
-  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  saveFile(`audit-${localInputTime(Date.now()).slice(0, 10)}.${format}`, [...parts, end]);
   return count;
 }

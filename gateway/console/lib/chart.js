@@ -22,15 +22,16 @@ function roundUp(value, binary) {
 
 const hour = new Intl.DateTimeFormat("en", { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 const day = new Intl.DateTimeFormat("en", { day: "numeric", month: "short" });
+const utcDay = new Intl.DateTimeFormat("en", { day: "numeric", month: "short", timeZone: "UTC" });
 
 /**
  * With `per`, each point is a count from `since` to `at`, and the chart shows the rate per `per` seconds. With `intervals`, a point's
  * value applies from `since` to `at`. Otherwise it applies until the next point. A point's `part` is drawn over it in a stronger color, and
- * `legend` names the value and the part.
+ * `legend` names the value and the part. With `daily`, the intervals are UTC days, and `to` need not be the present.
  *
- * @param {{ title: string, points: Point[], from: number, to: number, say: (value: number) => string, per?: number, intervals?: boolean, binary?: boolean, headline?: string, legend?: [string, string], alarming?: boolean }} props
+ * @param {{ title: string, points: Point[], from: number, to: number, say: (value: number) => string, per?: number, intervals?: boolean, binary?: boolean, headline?: string, legend?: [string, string], alarming?: boolean, daily?: boolean }} props
  */
-export function Chart({ title, points, from, to, say, per, intervals = per !== undefined, binary = false, headline = "", legend, alarming = false }) {
+export function Chart({ title, points, from, to, say, per, intervals = per !== undefined, binary = false, headline = "", legend, alarming = false, daily = false }) {
   const [near, setNear] = useState(/** @type {Point | undefined} */ (undefined));
   const before = points.findLast(({ at }) => at <= from);
   const after = points.filter(({ at }) => at > from && at <= to);
@@ -55,12 +56,13 @@ export function Chart({ title, points, from, to, say, per, intervals = per !== u
     const at = from + ((event.clientX - box.left) / box.width) * (to - from);
     setNear(intervals ? seen.find((one) => one.at >= at && (one.since ?? at) <= at) : (seen.findLast((one) => one.at <= at) ?? seen[0]));
   };
-  const tick = (/** @type {number} */ at) => (to - from > 2 * 86400 ? day : hour).format(new Date(at * 1000));
+  const tick = (/** @type {number} */ at) => (daily ? utcDay : to - from > 2 * 86400 ? day : hour).format(new Date(at * 1000));
+  const when = (/** @type {Point} */ { at }) => (daily ? tick(at - 1) : to - from > 86400 ? exactTime(at * 1000) : tick(at));
   const words = intervals ? `maximum ${say(most)}` : `${say(values[0])} on ${exactTime(seen[0].at * 1000)}, ${say(last)} now, maximum ${say(most)}`;
   return html`<figure class=${alarming ? "chart alarming" : "chart"}>
     <figcaption>
       <b>${title}</b>
-      <span class=${near ? "soft" : ""}>${near ? `${say(near.value)}, ${to - from > 86400 ? exactTime(near.at * 1000) : tick(near.at)}` : intervals ? headline : say(last)}</span>
+      <span class=${near ? "soft" : ""}>${near ? `${say(near.value)}, ${when(near)}` : intervals ? headline : say(last)}</span>
     </figcaption>
     <div class="plot">
       <svg viewBox=${`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" role="img" aria-label=${`${title}: ${words}`} onPointerMove=${look} onPointerLeave=${() => setNear(undefined)}>
@@ -72,7 +74,7 @@ export function Chart({ title, points, from, to, say, per, intervals = per !== u
       <small aria-hidden="true">${say(top)}</small>
     </div>
     <div class="times" aria-hidden="true">
-      ${[0, 1 / 3, 2 / 3].map((part) => html`<small key=${part}>${tick(from + part * (to - from))}</small>`)}<small>now</small>
+      ${[0, 1 / 3, 2 / 3].map((part) => html`<small key=${part}>${tick(from + part * (to - from))}</small>`)}<small>${daily ? tick(to - 1) : "now"}</small>
     </div>
     ${legend && html`<p class="legend" aria-hidden="true"><i class="bars"></i>${legend[0]}<i class="part"></i>${legend[1]}</p>`}
   </figure>`;

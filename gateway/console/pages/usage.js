@@ -1,4 +1,6 @@
 // Current storage usage, usage history and quotas.
+//
+// Elsewhere: the usage for invoices (`monthly-usage`).
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask } from "../lib/api.js";
@@ -7,7 +9,8 @@ import { bytes, counted, number, rounded } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { QuotaForm } from "../lib/quota.js";
 import { go, link } from "../lib/route.js";
-import { Bar, Empty, Failure, Head, Loading, useLoad, useRepeat } from "../lib/ui.js";
+import { Bar, Empty, Failure, Head, Loading, Tabs, useLoad, useRepeat } from "../lib/ui.js";
+import { MonthlyUsage } from "./monthly-usage.js";
 
 /** @typedef {import("../lib/quota.js").Quota} Quota */
 /** @typedef {Quota & { buckets: Quota[] }} Tenant */
@@ -82,7 +85,7 @@ function Line({ quota, most, mayLimit, change, to }) {
 }
 
 /** @param {import("../app.js").PageProps} props */
-export function Page({ route, session }) {
+function CurrentUsage({ route, session }) {
   const { data, error, reload } = useLoad(() => ask("GET", "/admin/v1/usage"), []);
   const [limits, setLimits] = useState(/** @type {["tenants" | "buckets", Quota] | undefined} */ (undefined));
   useRepeat(reload, 5000);
@@ -91,7 +94,7 @@ export function Page({ route, session }) {
   const objects = tenants.reduce((sum, tenant) => sum + tenant.objects, 0);
   const mayLimit = session.can.includes("minikv:ManageQuotas");
   const shown = tenants.filter((tenant) => tenant.buckets.length > 0 || tenant.bytes > 0 || (mayLimit && tenants.length > 1));
-  return html`<${Head} title="Usage" about=${data && `${bytes(stored)} in ${counted(objects, "object")}, including all versions`} />
+  return html`${data && html`<p class="tools soft">${bytes(stored)} in ${counted(objects, "object")}, including all versions</p>`}
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
     ${data && shown.length === 0 && html`<${Empty} title="No data stored yet" icon="chart"><p><a href=${link("buckets")}>Create a bucket</a> and upload objects to see usage.</p><//>`}
     ${shown.length > 0 && html`<${OverTime} tenants=${tenants} query=${route.query} />`}
@@ -126,4 +129,12 @@ export function Page({ route, session }) {
       </section>`;
     })}
     ${limits && html`<${QuotaForm} kind=${limits[0]} quota=${limits[1]} close=${() => setLimits(undefined)} reload=${reload} />`}`;
+}
+
+/** @param {import("../app.js").PageProps} props */
+export function Page({ route, session }) {
+  const open = route.query.show === "month" ? "month" : "";
+  return html`<${Head} title="Usage" />
+    <${Tabs} label="Usage" tabs=${[["", "Current"], ["month", "By month"]]} open=${open} choose=${(/** @type {string} */ show) => go(link("usage", "", { show }))} />
+    <div role="tabpanel">${open ? html`<${MonthlyUsage} query=${route.query} />` : html`<${CurrentUsage} route=${route} session=${session} />`}</div>`;
 }
