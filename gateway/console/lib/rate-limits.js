@@ -17,8 +17,8 @@ export function describeRateLimits({ requests_per_second: requests, bytes_per_se
 
 /** Networks are rated in "Mb/s", which means bits there but bytes here. @param {string} text */
 function bitsWarning(text) {
-  const [, amount, prefix] = /^\s*([\d.]+)\s*([kKmMgGtTpP]i?)b(?:\/s)?\s*$/.exec(text) ?? [];
-  return amount ? `${text.trim()} is read as bytes, not bits. For bits, enter ${amount} ${prefix}bit/s.` : "";
+  const amount = /^(.+)b\s*(?:\/s)?$/.exec(text.trim())?.[1];
+  return amount && readRate(text) ? `${text.trim()} is read as bytes, not bits. For bits, enter ${amount}bit/s.` : "";
 }
 
 /** @param {{ limits: RateLimits, close: () => void, reload: () => void }} props */
