@@ -215,7 +215,7 @@ step console-desktop full 5 release
 step_console_desktop() { PROFILES=desktop compat-tests/console/run.sh "$minikv"; }
 
 step console-everyday full 30 release
-step_console_everyday() { compat-tests/console/run.sh "$minikv" bucket_access bucket_creation bulk_restore keyboard_focus ca_download narrow_screens; }
+step_console_everyday() { compat-tests/console/run.sh "$minikv" bucket_access bucket_creation bulk_restore folders forms hosting keyboard_focus ca_download narrow_screens; }
 
 step console-snapshots full 5 release
 step_console_snapshots() { compat-tests/console/run.sh "$minikv" snapshots; }

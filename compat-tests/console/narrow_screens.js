@@ -46,6 +46,7 @@ for (const route of [
   `groups?group=${group}&tenant=default`,
   `policies?show=who&resource=${bucket}/${folder}/${object}`,
   `connect?key=${user}`,
+  `usage?show=month&tenant=${tenant}`,
   ...["", `?object=${object}`, "?show=deleted", "?show=changes", `?show=rewind&at=${new Date().toISOString()}`].map((query) => inFolder + query),
   ...["general", "permissions", "lifecycle", "snapshots", "events", "replication", "website"].map((tab) => `buckets/${bucket}/?show=settings&tab=${tab}`),
 ]) {

@@ -93,8 +93,8 @@ export async function downloaded(work) {
 }
 
 /** Repeats `check` until it no longer throws. */
-export async function eventually(check) {
-  for (const deadline = Date.now() + 30_000; ; await sleep(50)) {
+export async function eventually(check, limitMs = 30_000) {
+  for (const deadline = Date.now() + limitMs; ; await sleep(50)) {
     try {
       return await check();
     } catch (error) {

@@ -14,6 +14,7 @@ export async function load(session) {
   const [tenants, users, known] = await Promise.all([ask("GET", "/admin/v1/tenants"), ask("GET", "/admin/v1/users"), policies]);
   return {
     tenants: /** @type {string[]} */ (tenants.tenants.map((/** @type {{ name: string }} */ tenant) => tenant.name)),
+    suspensions: new Map(tenants.tenants.map((/** @type {import("../pages/tenants.js").Tenant} */ { name, suspension }) => [name, suspension])),
     users: /** @type {User[]} */ (users.users),
     policies: /** @type {Policy[]} */ (known.policies),
   };

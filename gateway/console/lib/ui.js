@@ -308,9 +308,9 @@ export function Properties({ items }) {
 /**
  * A button that reveals a list of actions. Falsy items are omitted.
  *
- * @param {{ label: string, items: (false | [string, () => void])[] }} props
+ * @param {{ label: string, of?: string, items: (false | [string, () => void])[] }} props `of` tells the menus of a list apart
  */
-export function Menu({ label, items }) {
+export function Menu({ label, of, items }) {
   const [isOpen, setOpen] = useState(false);
   const button = useRef(/** @type {HTMLElement | null} */ (null));
   const close = () => {
@@ -340,7 +340,7 @@ export function Menu({ label, items }) {
   if (!items.some(Boolean)) return null;
   const opensLeft = isOpen && (button.current?.getBoundingClientRect().right ?? 0) > 230;
   return html`<div class="menu" onKeyDown=${press}>
-    <button ref=${button} class="button" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>${label}<${Icon} name="expand" /></button>
+    <button ref=${button} class="button" aria-label=${of && `${label} for ${of}`} aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>${label}<${Icon} name="expand" /></button>
     ${isOpen && html`<ul class=${opensLeft ? "left" : ""}>${items.map((item) => item && html`<li key=${item[0]}><button onClick=${() => choose(item[1])}>${item[0]}</button></li>`)}</ul>`}
   </div>`;
 }

@@ -9,6 +9,7 @@ import { Icon } from "../lib/icons.js";
 import { Keys, NewKey, Secret } from "../lib/keys.js";
 import { AttachedPolicies, Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
 import { go, link } from "../lib/route.js";
+import { SuspensionTag } from "../lib/suspension.js";
 import { Empty, Failure, Field, Head, Loading, PanelHeader, Switch, Tag, tell, tellError, useLoad, useWork } from "../lib/ui.js";
 
 /** @typedef {import("../lib/permissions.js").User} User */
@@ -162,6 +163,7 @@ export function Page({ route, session }) {
               <th scope="row">
                 <a class="row" href=${link("users", "", { user: user.name, tenant: user.tenant })}>
                   <${Icon} name="users" /><span class="name">${user.name}</span>${user.display_name && html`<${Tag} text=${user.display_name} />`}${user.removed && html`<${Tag} text="Removed" kind="bad" />`}${!user.enabled && html`<${Tag} text="Disabled" kind="bad" />`}
+                  <${SuspensionTag} suspension=${data.suspensions.get(user.tenant)} />
                 </a>
               </th>
               ${hasTenants && html`<td class="wide soft">${user.tenant}</td>`}
