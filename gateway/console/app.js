@@ -8,6 +8,7 @@ import { Icon } from "./lib/icons.js";
 import { link, useRoute } from "./lib/route.js";
 import { setAddress } from "./lib/s3.js";
 import { Mark, SignIn, finishSingleSignOn } from "./lib/sign-in.js";
+import { SuspensionBanner } from "./lib/suspension.js";
 import { Failure, Loading, Notices } from "./lib/ui.js";
 import { Uploads } from "./lib/uploads.js";
 
@@ -122,6 +123,7 @@ function Frame({ session }) {
       </footer>
     </nav>
     <main tabindex="-1">
+      ${!session.root && html`<${SuspensionBanner} page=${open.name} />`}
       ${error ? html`<${Failure} error=${error} retry=${load} />` : Page ? html`<${Page} key=${open.name} route=${route} session=${session} />` : html`<${Loading} />`}
     </main>
     <${Uploads} />

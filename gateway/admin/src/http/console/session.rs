@@ -32,6 +32,7 @@ use minikv_model::auth::caller::{Caller, Transport};
 use minikv_model::auth::permit::{AccessTarget, Action, permit};
 use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
 use minikv_model::auth::{basic, canonical};
+use minikv_service::tenancy::identity::suspensions::SuspensionLine;
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, Zeroizing};
 
@@ -77,6 +78,9 @@ struct SessionResponse {
     /// The page's half of the token. It is returned only once, at sign-in.
     #[serde(skip_serializing_if = "Option::is_none")]
     proof: Option<String>,
+    /// The suspension of the user's tenant. It is not returned at sign-in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    suspension: Option<SuspensionLine>,
 }
 
 #[derive(Serialize)]
@@ -172,19 +176,28 @@ fn shown(state: &HttpState, parts: &Parts, session: Option<Session>) -> SessionR
         private: state.gate.is_private(parts),
         session,
         proof: None,
+        suspension: None,
     }
 }
 
 pub async fn show(State(state): State<Arc<HttpState>>, parts: Parts) -> Response {
-    let session = match caller(&state, &parts).await {
-        Ok(caller) => {
-            let ends = caller.session.as_ref().map_or(0, |session| session.expires);
-            Some(Session::of(&state, &caller, ends))
-        }
+    let caller = match caller(&state, &parts).await {
+        Ok(caller) => caller,
         Err(refusal @ ("ServiceUnavailable", _)) => return refused(refusal),
-        Err(_) => None,
+        Err(_) => return Json(shown(&state, &parts, None)).into_response(),
     };
-    Json(shown(&state, &parts, session)).into_response()
+    let identities = state.operations.identities();
+    let suspension = match identities.confirm_with_suspension(caller.principal()).await {
+        Ok((_, suspensions)) => suspensions.of_caller.map(SuspensionLine::from),
+        Err(error) => return refused(("ServiceUnavailable", error.to_string())),
+    };
+    let ends = caller.session.as_ref().map_or(0, |session| session.expires);
+    let session = Session::of(&state, &caller, ends);
+    let body = SessionResponse {
+        suspension,
+        ..shown(&state, &parts, Some(session))
+    };
+    Json(body).into_response()
 }
 
 /// An access key and its secret. Deliberately does not implement `Debug`.
