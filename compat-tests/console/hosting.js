@@ -51,18 +51,17 @@ await test("a tenant signs up, and its administrator stores a file", async () =>
 
 await test("the month's usage is plotted and saved as CSV, and the tenant sees only its own", async () => {
   const report = async () => (await admin("GET", `/admin/v1/metering?month=${month}`)).tenants.find(({ tenant }) => tenant === TENANT);
-  // Totals are stored once a minute.
   await eventually(async () => assert.equal((await report())?.bytes_in, 1000), 120_000);
   await choose("Usage by month");
   await sees("1000 B", region("Totals"));
   await page.getByRole("img", { name: "Transferred: maximum 1000 B" }).waitFor();
   await checkScreen("monthly-usage");
   const [header, line] = readFileSync(await downloaded(() => press("Download CSV")), "utf8").split("\r\n").map((text) => text.replaceAll('"', "").split(","));
-  assert.deepEqual(header, ["tenant", "gb_months", "bytes_in", "bytes_out", "reads", "writes"]);
+  assert.deepEqual(header, ["tenant", "gb_months", "bytes_in", "bytes_out", "reads", "writes", "id", "deleted"]);
   assert.deepEqual([line[0], line[2]], [`'${TENANT}`, "1000"]);
   await reopen("usage?show=month");
   await sees("1000 B", boss.getByRole("region", { name: "Totals" }));
-  assert.deepEqual(await boss.getByRole("rowheader").allInnerTexts(), [TENANT]);
+  assert.deepEqual((await boss.getByRole("rowheader").allInnerTexts()).map((name) => name.trim()), [TENANT]);
 });
 
 await test("a read-only suspension is shown in the lists, and its users are told so but can still read", async () => {

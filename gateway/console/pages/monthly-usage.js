@@ -7,7 +7,7 @@ import { csvLine, saveFile } from "../lib/csv.js";
 import { bytes, number } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { go, link } from "../lib/route.js";
-import { Empty, LoadStatus, Tag, useLoad } from "../lib/ui.js";
+import { Empty, LoadStatus, Tag, Warning, useLoad } from "../lib/ui.js";
 
 /** @typedef {{ bytes_in: number, bytes_out: number, reads: number, writes: number }} Traffic */
 /** @typedef {Traffic & { tenant: string, id: number, deleted: boolean, gb_months: number }} TenantMonth */
@@ -15,9 +15,9 @@ import { Empty, LoadStatus, Tag, useLoad } from "../lib/ui.js";
 
 const KEPT_MONTHS = 25;
 /** Those of `minikv usage --csv`. */
-const COLUMNS = /** @type {const} */ (["tenant", "gb_months", "bytes_in", "bytes_out", "reads", "writes"]);
+const COLUMNS = /** @type {const} */ (["tenant", "gb_months", "bytes_in", "bytes_out", "reads", "writes", "id", "deleted"]);
 const monthName = new Intl.DateTimeFormat("en", { month: "long", year: "numeric", timeZone: "UTC" });
-const fraction = new Intl.NumberFormat("en", { maximumFractionDigits: 6 });
+const fraction = new Intl.NumberFormat("en", { maximumFractionDigits: 9 });
 
 /**
  * @param {Date} date
@@ -25,6 +25,12 @@ const fraction = new Intl.NumberFormat("en", { maximumFractionDigits: 6 });
  */
 function monthStart(date, later) {
   return new Date(Date.UTC(date.getUTCFullYear(), date.getUTCMonth() + later));
+}
+
+/** Formulas, numbers and most dates begin with something other than a letter. An apostrophe keeps them text. @param {TenantMonth} one */
+function csvRow(one) {
+  const cells = { ...one, tenant: one.tenant.replace(/^(?![a-z])/i, "'"), gb_months: one.gb_months.toFixed(9) };
+  return csvLine(COLUMNS.map((column) => String(cells[column])));
 }
 
 /** @param {{ month: string, days: Day[] }} props */
@@ -49,7 +55,7 @@ export function MonthlyUsage({ query }) {
   /** @type {TenantMonth[]} */
   const tenants = loaded.data?.tenants ?? [];
   const to = (/** @type {Record<string, string>} */ change) => link("usage", "", { ...query, ...change });
-  const download = () => saveFile(`usage-${loaded.data.month}.csv`, [csvLine([...COLUMNS]), ...tenants.map((one) => csvLine(COLUMNS.map((column) => String(one[column]))))]);
+  const download = () => saveFile(`usage-${loaded.data.month}.csv`, [csvLine([...COLUMNS]), ...tenants.map(csvRow)]);
   const row = (/** @type {TenantMonth} */ one) =>
     html`<tr key=${one.id}>
       <th scope="row">${tenants.length > 1 && !tenant ? html`<a href=${to({ tenant: one.tenant })}>${one.tenant}</a>` : one.tenant} ${one.deleted && html`<${Tag} text="Deleted" />`}</th>
@@ -65,10 +71,11 @@ export function MonthlyUsage({ query }) {
       <button class="button" disabled=${tenants.length === 0} onClick=${download}><${Icon} name="download" />Download CSV</button>
     </header>
     <${LoadStatus} of=${loaded} />
+    <${Warning}>${loaded.data?.warnings.map((/** @type {string} */ warning) => `Warning: ${warning}.`).join(" ")}<//>
     ${loaded.data && tenants.length === 0 && html`<${Empty} title="No usage in this month" icon="chart" />`}
     ${tenants.length > 0 &&
     html`<${Days} month=${loaded.data.month} days=${loaded.data.days} />
-      <p class="soft">Days are in UTC. Denied requests, root's requests and backups are not counted. The last minute may be missing.</p>
+      <p class="soft">Days are in UTC. Denied requests, root's requests and backups are not counted.${!loaded.data.complete && " These figures are not final yet."}</p>
       <div class="scrolls" role="region" aria-label="Totals" tabindex="0">
         <table class="list wrapping">
           <thead><tr><th>Tenant</th>${["GB-months", "In", "Out", "Reads", "Writes"].map((title) => html`<th class="number">${title}</th>`)}</tr></thead>
