@@ -34,7 +34,7 @@ function ExportCommand({ name }) {
 /** @param {Props} props */
 export function Export({ tenant: { name }, close }) {
   return html`<${Dialog} title=${`Export tenant "${name}"`} close=${close}>
-    <p>Run this command with the root key. It writes a folder for each bucket, and the tenant's users, policies and settings.</p>
+    <p>Run this command with the root key. It writes a folder for each bucket, and the tenant's users, policies and settings. Old versions and secret keys are not exported.</p>
     <${ExportCommand} name=${name} />
     <p class="soft">Suspend the tenant first, so that nothing changes during the export.</p>
   <//>`;
