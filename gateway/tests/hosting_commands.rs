@@ -416,12 +416,23 @@ fn audit_trail_is_filtered_by_the_tenant_of_a_bucket() {
         );
         assert_eq!(found.matches("CreateBucket").count(), 1, "{line}: {found}");
     }
-    rejected(dir, "audit search --tenant absent", "no tenant absent");
-    rejected(
-        dir,
-        &as_user(&cora, "audit search --tenant bolt"),
-        "no tenant bolt",
+    assert_eq!(cli(dir, "audit search --tenant absent --json"), "");
+    let of_bolt = as_user(&cora, "audit search --tenant bolt --json");
+    assert_eq!(cli(dir, &of_bolt), "");
+
+    // Root still finds a deleted tenant's records, but a new tenant with its name does not.
+    cli(dir, "bucket delete cora/backups --force");
+    cli(dir, "user delete boss --tenant cora");
+    cli(dir, "tenant delete cora");
+    let search = "audit search --bucket cora/backups";
+    let found = cli(dir, search);
+    assert!(
+        found.contains("monday.tar") && !found.contains("of-acme"),
+        "{found}"
     );
+    let successor = customer(dir, "cora", "--own-names", "backups");
+    assert!(cli(dir, search).contains("monday.tar"));
+    assert!(!cli(dir, &as_user(&successor, search)).contains("monday.tar"));
 }
 
 #[test]

@@ -50,9 +50,6 @@ async fn search_page(by: AdminContext, search: Search) -> Result<Response, Respo
             "InvalidArgument",
             &error.to_string(),
         ),
-        SearchError::NoSuchTenant(_) => {
-            refusal(StatusCode::NOT_FOUND, "NoSuchTenant", &error.to_string())
-        }
         SearchError::Kv(error) => unavailable(error),
     })?;
     let headers = [(header::CONTENT_TYPE, "application/json")];

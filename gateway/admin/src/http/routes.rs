@@ -275,7 +275,7 @@ pub static ROUTES: &[Route] = routes! {
 
     GET "/admin/v1/audit" => audit::search, Policy(ReadAudit), All,
         operation("auditSearch", "Search the audit trail for changes and denied requests")
-            .query::<Search>().answers::<AuditRecords>().or(&[404, 409]);
+            .query::<Search>().answers::<AuditRecords>().or(&[409]);
     // The result covers the records of all tenants.
     GET "/admin/v1/audit/verify" => audit::verify, Policy(ManageTenants), All,
         operation("auditVerify", "Check the audit trail for missing records")

@@ -27,6 +27,7 @@ use super::batch::{self, Name};
 use super::objects::{Backwards, page, read_batches};
 use super::search::{AuditRecords, RecordFilter, Search};
 use crate::store::{Bucket, GatewayStore, KvError};
+use crate::tenancy::metering;
 use crate::tenancy::tenant::find_tenant;
 
 /// The value of `after` that requests the first page of the newest records.
@@ -169,10 +170,6 @@ pub enum SearchError {
         "these records are too large or too far back for one response; request fewer, use minikv audit search, or upgrade the client"
     )]
     TooLarge,
-    #[error(
-        "there is no tenant {0}; to find the records of a deleted tenant, search for the bucket's name alone"
-    )]
-    NoSuchTenant(String),
     #[error(transparent)]
     Kv(#[from] KvError),
 }
@@ -212,7 +209,7 @@ impl Audit {
         left: SearchLimits,
     ) -> Result<AuditPage, SearchError> {
         let owner = match search.bucket.as_deref().and_then(split_tenant) {
-            Some((tenant, _)) => Some((tenant, self.account_of(tenant, only).await?)),
+            Some((tenant, _)) => Some((tenant, self.accounts_named(tenant, only).await?)),
             None => None,
         };
         let Some(bucket) = self.bucket().await? else {
@@ -225,7 +222,7 @@ impl Audit {
             filter: RecordFilter {
                 search,
                 account: account.as_deref(),
-                owner: owner.as_ref().map(|(name, id)| (*name, id.as_str())),
+                owner: owner.as_ref().map(|(name, ids)| (*name, ids.as_slice())),
             },
             from_ms: search.since.unwrap_or(0).saturating_sub(SPAN_MS),
             to_ms: search.until.unwrap_or(u64::MAX).saturating_add(SPAN_MS),
@@ -243,14 +240,21 @@ impl Audit {
         Ok(page)
     }
 
-    /// A tenant's administrators cannot find out which other tenants exist.
-    async fn account_of(&self, name: &str, only: Option<TenantId>) -> Result<String, SearchError> {
+    /// The accounts of the existing and deleted tenants with this name. A tenant's administrators get
+    /// only their own, so they cannot find out which other tenants exist.
+    async fn accounts_named(
+        &self,
+        name: &str,
+        only: Option<TenantId>,
+    ) -> Result<Vec<String>, KvError> {
         let kv = self.inner.store.kv();
         let found = kv.identities(|view| find_tenant(view, name)).await?;
-        found
-            .filter(|tenant| only.is_none_or(|own| own == tenant.id))
-            .map(|tenant| account_number(tenant.id))
-            .ok_or_else(|| SearchError::NoSuchTenant(name.to_owned()))
+        let mut ids = Vec::from_iter(found.map(|tenant| tenant.id));
+        match only {
+            Some(own) => ids.retain(|id| *id == own),
+            None => ids.extend(metering::former_ids(&self.inner.store, name).await?),
+        }
+        Ok(ids.into_iter().map(account_number).collect())
     }
 }
 

@@ -141,28 +141,29 @@ pub(super) struct RecordFilter<'a> {
     pub search: &'a Search,
     /// If set, only this tenant's records are shown.
     pub account: Option<&'a str>,
-    /// The name and account of the tenant in `Search::bucket`.
-    pub owner: Option<(&'a str, &'a str)>,
+    /// The tenant's name in `Search::bucket`, and the accounts that have had it.
+    pub owner: Option<(&'a str, &'a [String])>,
 }
 
 /// Whether a record's bucket belongs to this tenant. A request that did not reach an existing bucket
 /// counts for the tenant that it names, or else for its caller's.
-fn is_owned_by(record: &Value, (tenant, account): (&str, &str)) -> bool {
+fn is_owned_by(record: &Value, (tenant, accounts): (&str, &[String])) -> bool {
     let at = |path: &str| {
         let text = record.pointer(path).and_then(Value::as_str);
         text.filter(|text| !text.is_empty())
     };
-    if let Some(recipient) = at("/recipientAccountId") {
-        return recipient == account;
+    if let Some((named, _)) = at("/requestParameters/bucketName").and_then(split_tenant) {
+        return named == tenant;
     }
-    let in_bucket = at("/requestParameters/bucketName").and_then(split_tenant);
-    match in_bucket
-        .map(|(named, _)| named)
-        .or(at("/requestParameters/tenantName"))
-    {
-        Some(named) => named == tenant,
-        None => at("/userIdentity/accountId") == Some(account),
-    }
+    let account = match (
+        at("/recipientAccountId"),
+        at("/requestParameters/tenantName"),
+    ) {
+        (Some(recipient), _) => Some(recipient),
+        (None, Some(named)) => return named == tenant,
+        (None, None) => at("/userIdentity/accountId"),
+    };
+    accounts.iter().any(|own| Some(own.as_str()) == account)
 }
 
 impl RecordFilter<'_> {

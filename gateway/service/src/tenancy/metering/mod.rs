@@ -41,7 +41,7 @@ use parking_lot::Mutex;
 use records::{StorageRecord, TrafficBatch, TrafficRecord, first_kept_day};
 pub use report::{MeteredDay, MeteredTenant, MeteringReport};
 
-use crate::store::{GatewayStore, KvError};
+use crate::store::{GatewayStore, KvError, TenantId};
 use crate::tenancy::tenant::is_system;
 
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -86,6 +86,19 @@ pub(crate) fn keep_name<'a>(kv: &'a Kv, name: &'a str) -> BoxFuture<'a, ()> {
         if let Err(error) = kept {
             tracing::warn!(%error, tenant = name, "cannot keep the tenant's name; usage reports will show only its ID");
         }
+    })
+}
+
+/// The tenants for which `keep_name` has kept this name.
+pub(crate) fn former_ids<'a>(
+    store: &'a GatewayStore,
+    name: &'a str,
+) -> BoxFuture<'a, Result<Vec<TenantId>, KvError>> {
+    Box::pin(async move {
+        let ledger = Ledger(store.clone());
+        let names = ledger.names().await?.into_iter();
+        let named = names.filter(|former| former.name == name);
+        Ok(named.map(|former| TenantId(former.id)).collect())
     })
 }
 
