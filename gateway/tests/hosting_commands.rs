@@ -485,6 +485,11 @@ fn grants_of_deleted_users_and_groups_do_not_block_deleting_the_tenant() {
         cli(dir, &format!("{line} --tenant acme"));
     }
     rejected(dir, "tenant delete acme", "0 users and 1 policies");
+    let kept = cli(dir, "policy ls --tenant acme");
+    assert!(
+        kept.contains("bucket-read-only+files") && kept.contains("allow-PutObject+files"),
+        "{kept}"
+    );
     cli(dir, "policy delete bucket-read-only+edited --tenant acme");
     cli(dir, "tenant delete acme");
 }

@@ -317,7 +317,7 @@ fn may_allow(policy: &Policy, action: Action, bucket: &str) -> bool {
 }
 
 /// Whether `bucket grant` or `policy allow` created this policy, and it has not been edited.
-fn is_generated(name: &str, row: &rows::PolicyRow) -> bool {
+pub(super) fn is_generated(name: &str, row: &rows::PolicyRow) -> bool {
     let is_grant = |level: AccessLevel| {
         name.strip_prefix(&level.policy_name(""))
             .is_some_and(|bucket| level.is_stored_in(row, bucket))
@@ -325,30 +325,12 @@ fn is_generated(name: &str, row: &rows::PolicyRow) -> bool {
     AccessLevel::ALL.into_iter().any(is_grant) || action_grants::is_generated(name, &row.text)
 }
 
-/// Deletes the generated policies of a tenant without users, because they would keep it from being
-/// deleted.
-pub(super) async fn delete_unused_grants(
-    identities: &Identities,
-    by: Rights<'_>,
-    name: &str,
-) -> Result<(), ChangeError> {
-    let look = |view: &IdentityView<'_>| -> Listed<Vec<(TenantId, String, rows::PolicyRow)>> {
-        let tenant = settled!(super::change::tenant(view, by, Some(name))?).id;
-        if rows::count_users(view, tenant)? > 0 {
-            return Ok(Ok(Vec::new()));
-        }
-        rows::policies(view, Some(tenant)).map(Ok)
-    };
-    for (tenant, policy, _) in identities.list(look).await? {
-        identities
-            .change(&|view| delete_if_unused(view, tenant, &policy))
-            .await?;
-    }
-    Ok(())
-}
-
 /// Deletes a generated policy that nothing uses.
-fn delete_if_unused(view: &IdentityView<'_>, tenant: TenantId, name: &str) -> Planned<()> {
+pub(super) fn delete_if_unused(
+    view: &IdentityView<'_>,
+    tenant: TenantId,
+    name: &str,
+) -> Planned<()> {
     let is_unused = rows::policy(view, tenant, name)?.is_some_and(|row| is_generated(name, &row))
         && indexes::policy_holder(view, Some(tenant), name)?.is_none()
         // A provider's claims can name any policy.

@@ -14,13 +14,14 @@ use minikv_model::auth::principal::DEFAULT_TENANT;
 use minikv_model::config::users::{DEMO_TENANT, is_word};
 
 use super::access_keys::protect_login;
-use super::bucket_grants::delete_unused_grants;
+use super::bucket_grants::{delete_if_unused, is_generated};
 use super::change::{
     ChangeError, Planned, StatusChange, UserRef, bad_name, check_new_name, managed_user,
     may_pass_on, only_own_tenant, tenant, without_duplicates,
 };
 use super::departure::Departing;
 use super::indexes::{KEYS, KeyOwner};
+use super::list::Listed;
 use super::list_pages::key_rows;
 use super::rights::Rights;
 use super::{Identities, rows};
@@ -36,6 +37,53 @@ pub struct NewUser<'a> {
     pub tenant: Option<&'a str>,
     pub name: &'a str,
     pub policies: &'a [String],
+}
+
+/// Succeeds if a tenant has nothing left but generated policies. Returns its ID and their names.
+fn deletable(
+    view: &IdentityView<'_>,
+    by: Rights<'_>,
+    name: &str,
+    departing: Option<Departing<'_>>,
+) -> Listed<(TenantId, Vec<String>)> {
+    if let Some(departing) = departing {
+        settled!(departing.check(view)?);
+    }
+    let tenant = settled!(tenant(view, by, Some(name))?);
+    if tenant.id == DEFAULT_TENANT || name == DEMO_TENANT {
+        refuse!(InUse, "the tenant {name} is built in and cannot be deleted");
+    }
+    let users = rows::count_users(view, tenant.id)?;
+    let (grants, others): (Vec<_>, Vec<_>) = rows::policies(view, Some(tenant.id))?
+        .into_iter()
+        .partition(|(_, policy, row)| is_generated(policy, row));
+    let policies = others.len();
+    let buckets = view.buckets_of(tenant.id)?.len();
+    if users + policies + buckets > 0 {
+        refuse!(
+            InUse,
+            "tenant {name} still has {buckets} buckets, {users} users and {policies} policies; delete them first: \
+             minikv bucket ls, minikv user ls --tenant {name}, minikv policy ls --tenant {name}. \
+             To delete everything, suspend the tenant and add --purge"
+        );
+    }
+    if let Some((_, group, _)) = rows::groups(view, Some(tenant.id))?.first() {
+        refuse!(
+            InUse,
+            "tenant {name} still has the group {group}; delete it first with minikv group delete"
+        );
+    }
+    if let Some((provider, _)) = rows::providers(view)?
+        .iter()
+        .find(|(_, row)| row.tenant == tenant.id.0)
+    {
+        refuse!(
+            InUse,
+            "tenant {name} still has an identity provider; delete it first: minikv idp delete {provider}"
+        );
+    }
+    let grants = grants.into_iter().map(|(_, policy, _)| policy).collect();
+    Ok(Ok((tenant.id, grants)))
 }
 
 impl Identities {
@@ -79,43 +127,23 @@ impl Identities {
         if !by.all_tenants {
             return Err(only_own_tenant());
         }
-        delete_unused_grants(self, by, name).await?;
+        // Check first, so that a refusal deletes nothing.
+        let look = |view: &IdentityView<'_>| deletable(view, by, name, departing);
+        let (id, grants) = self.kv.identities(look).await??;
+        for grant in &grants {
+            self.change(&|view| delete_if_unused(view, id, grant))
+                .await?;
+        }
         metering::keep_name(&self.kv, name).await;
         let plan = |view: &IdentityView<'_>| -> Planned<TenantId> {
-            if let Some(departing) = departing {
-                settled!(departing.check(view)?);
-            }
-            let tenant = settled!(tenant(view, by, Some(name))?);
-            if tenant.id == DEFAULT_TENANT || name == DEMO_TENANT {
-                refuse!(InUse, "the tenant {name} is built in and cannot be deleted");
-            }
-            let users = rows::count_users(view, tenant.id)?;
-            let policies = rows::policies(view, Some(tenant.id))?.len();
-            let buckets = view.buckets_of(tenant.id)?.len();
-            if users + policies + buckets > 0 {
+            let (id, grants) = settled!(deletable(view, by, name, departing)?);
+            if let Some(grant) = grants.first() {
                 refuse!(
                     InUse,
-                    "tenant {name} still has {buckets} buckets, {users} users and {policies} policies; delete them first: \
-                     minikv bucket ls, minikv user ls --tenant {name}, minikv policy ls --tenant {name}. \
-                     To delete everything, suspend the tenant and add --purge"
+                    "tenant {name} still has the policy {grant}; delete it first with minikv policy delete"
                 );
             }
-            if let Some((_, group, _)) = rows::groups(view, Some(tenant.id))?.first() {
-                refuse!(
-                    InUse,
-                    "tenant {name} still has the group {group}; delete it first with minikv group delete"
-                );
-            }
-            if let Some((provider, _)) = rows::providers(view)?
-                .iter()
-                .find(|(_, row)| row.tenant == tenant.id.0)
-            {
-                refuse!(
-                    InUse,
-                    "tenant {name} still has an identity provider; delete it first: minikv idp delete {provider}"
-                );
-            }
-            Ok(Ok((IdentityChange::DeleteTenant(tenant.id), tenant.id)))
+            Ok(Ok((IdentityChange::DeleteTenant(id), id)))
         };
         let deleted = self.change(&plan).await?;
         // A row that remains has no effect, because tenant IDs are not reused.
