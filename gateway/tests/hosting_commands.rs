@@ -189,6 +189,11 @@ fn advice_allows_the_request_and_nothing_else() {
         ("GET images/a.jpg", "GET /kv/v1/images/a.jpg"),
         ("DELETE images/a.jpg", "DELETE /images/a.jpg"),
         ("PUT images/*", "PUT /images/%2A"),
+        ("PUT images/othe?", "PUT /images/othe%3F"),
+        (
+            "PUT images/${aws:username}",
+            "PUT /images/%24%7Baws%3Ausername%7D",
+        ),
         ("GET images", "GET /images"),
         ("LIST images/2026/", "GET /images?prefix=2026%2F"),
         ("LIST images/2026/", "GET /kv/v1/images?prefix=2026%2F"),
@@ -224,7 +229,19 @@ fn advice_allows_the_request_and_nothing_else() {
         "policy allow --user absent GET payroll/a",
         "no user absent",
     );
+    rejected(
+        dir,
+        "policy allow --user user0 GET acme:payroll/a",
+        "name one bucket",
+    );
     assert!(!cli(dir, "policy ls").contains("payroll"));
+
+    // Root may run the advice that a tenant's user was given, and has a user with the same name.
+    cli(dir, "user create user0 --tenant acme");
+    let namesake = key_of(dir, "user0 --tenant acme");
+    let said = cli(dir, &as_user(&namesake, "policy explain PUT files/it's;"));
+    let advice = r"minikv policy allow --user user0 --tenant acme s3:PutObject 'files/it'\''s;'";
+    assert!(said.contains(advice), "{said}");
 }
 
 #[test]

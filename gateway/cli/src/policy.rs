@@ -10,6 +10,7 @@ use minikv_admin::http::explain::{Question, read_target};
 use minikv_admin::http::identity::Policies;
 use minikv_admin::http::whoami::OwnIdentity;
 use minikv_model::auth::policy::Dialect;
+use minikv_model::object::name::check_bucket_name;
 use minikv_service::ops::Explained;
 use minikv_service::tenancy::identity::list::PolicyDocument;
 use serde_json::{Value, json};
@@ -228,6 +229,11 @@ async fn allow(args: AllowArgs, output: Output) -> Result<(), Failure> {
         ..Question::default()
     };
     let target = read_target(&question).map_err(|why| Failure::new(Exit::Usage, why))?;
+    // A policy for `*` or `TENANT:BUCKET` would match no request.
+    if let Some(Err(error)) = target.bucket.map(check_bucket_name) {
+        return Err(Failure::new(Exit::Usage, error.to_string())
+            .fix("name one bucket, and select the user's tenant with --tenant"));
+    }
     let (name, text) = target.policy();
     // This fails for an unknown user, before a policy is left behind.
     evaluate(&place.target, &question).await?;

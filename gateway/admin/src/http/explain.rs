@@ -15,7 +15,6 @@ use minikv_model::auth::caller::{Caller, RequestFacts, SignatureInfo};
 use minikv_model::auth::claim::Version;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::Principal;
-use minikv_model::config::client_snippets::shell_quoted;
 use minikv_model::object::nearest::nearest;
 use minikv_service::ops::{self, ExplainQuery, Explained};
 use minikv_service::tenancy::identity::action_grants::ActionTarget;
@@ -122,10 +121,7 @@ async fn find(
             who: Arc::clone(Principal::nobody()),
             named: String::new(),
         })),
-        (None, None, false) => Ok(Ok(ExplainSubject {
-            who: by.who.who.clone(),
-            named: format!("--user {}", shell_quoted(by.who.who.user_name())),
-        })),
+        (None, None, false) => Ok(Ok(directory.own_subject(&by.who.who).await?)),
         _ => {
             let words = "specify only one of user, key and anyone";
             Err(ChangeError::Invalid(words.to_owned()))

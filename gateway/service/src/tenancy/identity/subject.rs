@@ -39,6 +39,16 @@ struct Read {
 }
 
 impl Identities {
+    /// The caller itself. Its tenant is named, because root may be the one who follows the advice.
+    #[doc(hidden)]
+    pub async fn own_subject(&self, who: &Arc<Principal>) -> Result<ExplainSubject, ChangeError> {
+        let tenant = self.tenant_name(who.tenant).await?.unwrap_or_default();
+        Ok(ExplainSubject {
+            who: Arc::clone(who),
+            named: named(who.user_name(), &tenant),
+        })
+    }
+
     /// A user, as if it had an unrestricted key.
     pub async fn subject(
         &self,
