@@ -87,9 +87,19 @@ fn quota_commands_change_only_the_limits_that_they_name() {
         "{shown}"
     );
 
+    let root = Key::of_root(dir);
+    let mc_quota = |size: u64| {
+        let path = "/minio/admin/v3/set-bucket-quota?bucket=demo";
+        let quota = json!({ "size": size, "quotatype": "hard" }).to_string();
+        let (status, body) = root.send(&server.s3, "s3", "PUT", path, quota.as_bytes());
+        assert_eq!(status, 200, "{body}");
+        limits(dir, "--bucket demo")
+    };
+    assert_eq!(mc_quota(8 << 20), (Some(8 << 20), Some(8192)));
     let put = "/admin/v1/quotas/buckets/demo?objects=5";
-    assert_eq!(Key::of_root(dir).ask(&server, "PUT", put, "").0, 200);
+    assert_eq!(root.ask(&server, "PUT", put, "").0, 200);
     assert_eq!(limits(dir, "--bucket demo"), (None, Some(5)));
+    assert_eq!(mc_quota(4 << 20), (Some(4 << 20), Some(5)));
 }
 
 #[test]

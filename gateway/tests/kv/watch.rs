@@ -443,6 +443,27 @@ impl Drop for Command {
 }
 
 #[test]
+fn watch_command_follows_the_bucket_of_the_tenant_that_root_names() {
+    let home = tempfile::tempdir().unwrap();
+    let server = Server::start_node(home.path(), &[]);
+    let root = Key::of_root(home.path());
+    let world = World { home, server, root };
+    ok(world.dir(), &["tenant", "create", "cora", "--own-names"]);
+    ok(world.dir(), &["bucket", "create", "cora:demo"]);
+    let mut watch = Command::start(&world, &["watch", "demo/", "--tenant", "cora"]);
+    world.put("/kv/v1/demo/shared", "1");
+    for key in ["a", "b"] {
+        let revision = world.put(&format!("/kv/v1/cora%3Ademo/{key}"), "1");
+        // A write that races with the command's first listing is reported twice.
+        let mut line = watch.line();
+        if key == "b" && line.ends_with("/a\n") {
+            line = watch.line();
+        }
+        assert_eq!(line, format!("{revision}  put     cora:demo/{key}\n"));
+    }
+}
+
+#[test]
 fn watch_command_shows_existing_keys_and_survives_a_restart() {
     let port = format!("127.0.0.1:{}", minikv_tests::server::free_port());
     let fixed = ["--http-addr", &*port];

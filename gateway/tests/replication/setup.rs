@@ -49,3 +49,28 @@ fn adding_and_removing_keeps_the_other_rules() {
     cli(dir, "replication remove photos --to away");
     assert_eq!(rules().0, 404);
 }
+
+#[test]
+fn root_replicates_the_bucket_of_the_tenant_that_it_names() {
+    let pair = Pair::start();
+    let dir = pair.here.home.path();
+    let in_cora = |line: &str| cli(dir, &format!("{line} --tenant cora"));
+    cli(dir, "tenant create cora --own-names");
+    in_cora("bucket create photos");
+    pair.here.put("/cora%3Aphotos/a", "1");
+    in_cora("replication add photos --to away");
+    assert_eq!(pair.status()["bucket"], "cora/photos");
+    assert_eq!(pair.here.s3("GET", "/photos?replication", "").0, 404);
+    until("the object is replicated", || {
+        let (status, body) = pair.there.s3("GET", "/photos/a", "");
+        (status == 200).then_some(()).ok_or(body)
+    });
+    in_cora("replication resync photos");
+    in_cora("replication dismiss photos");
+    in_cora("replication remove photos --to away");
+    rejected(
+        dir,
+        "replication resync photos --tenant cora",
+        "is replicated",
+    );
+}
