@@ -246,8 +246,12 @@ fn advice_allows_the_request_and_nothing_else() {
     );
     assert!(!cli(dir, "policy ls").contains("payroll"));
 
-    // Root may run the advice that a tenant's user was given, and has a user with the same name.
+    // Root may run the advice that a tenant's user was given. The default tenant has a user0 too.
     cli(dir, "user create user0 --tenant acme");
+    cli(
+        dir,
+        "policy allow --user user0 --tenant acme minikv:ManageUsers",
+    );
     let namesake = key_of(dir, "user0 --tenant acme");
     let said = cli(dir, &as_user(&namesake, "policy explain PUT files/it's;"));
     let advice = r"minikv policy allow --user user0 --tenant acme s3:PutObject 'files/it'\''s;'";
