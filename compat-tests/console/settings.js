@@ -216,4 +216,15 @@ await test("a tenant's administrator gets the settings of their own bucket, and 
   assert.equal(await page.getByRole("tabpanel").getByRole("button").count(), 0);
 });
 
+await test("root opens a bucket in a tenant's own namespace, not the shared one with its name", async () => {
+  await s3("PUT", "acme:site/theirs.txt", "of acme");
+  await page.goto("about:blank");
+  await page.context().clearCookies();
+  await signIn(page, api.root);
+  await press(page.getByRole("link", { name: "acme/site" }));
+  await lists("theirs.txt");
+  await press(page.getByRole("link", { name: "theirs.txt" }));
+  await sees("of acme");
+});
+
 await finish();

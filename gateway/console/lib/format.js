@@ -137,6 +137,11 @@ export function visible(name) {
   return name.replace(hidden, (character) => `[U+${character.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0")}]`);
 }
 
+/** A bucket's name within its tenant. Root opens a bucket in a tenant's own namespace as TENANT:BUCKET. @param {string} bucket */
+export function withoutTenant(bucket) {
+  return bucket.slice(bucket.indexOf(":") + 1);
+}
+
 /** The last segment of a key, without a folder's trailing slash. @param {string} key */
 export function baseName(key) {
   return key.slice(parentFolder(key).length).replace(/\/$/, "");

@@ -8,7 +8,7 @@
 // Elsewhere: the dialogs (`transfer`).
 
 import { Refused, path } from "../lib/api.js";
-import { parentFolder } from "../lib/format.js";
+import { parentFolder, withoutTenant } from "../lib/format.js";
 import { confirmedETag, inTurn, writeInParts } from "../lib/multipart.js";
 import { hasDotSegment, isConfigured, readHead, readTags, s3 } from "../lib/s3.js";
 import { objectKeys } from "./selection.js";
@@ -65,7 +65,7 @@ export async function copyObject({ bucket, key, version }, head, destination, ex
   const size = Number(head["content-length"]);
   const headers = { ...pickHeaders(head, (name) => KEPT_HEADERS.test(name)), ...extraHeaders };
   const source = {
-    "x-amz-copy-source": `/${bucket}/${key.split("/").map(encodeURIComponent).join("/")}${version ? path`?versionId=${version}` : ""}`,
+    "x-amz-copy-source": `/${encodeURIComponent(bucket)}/${key.split("/").map(encodeURIComponent).join("/")}${version ? path`?versionId=${version}` : ""}`,
     "x-amz-copy-source-if-match": head.etag,
   };
   if (!(size > COPY_LIMIT)) return void confirmedETag(await s3({ method: "PUT", ...destination, headers: { ...headers, ...source } }));
@@ -105,6 +105,9 @@ function sourceTest({ bucket, toBucket, items }) {
 /** Throws if a plan makes no sense. @param {Plan} plan */
 export function checkPlan(plan) {
   if (plan.bucket === plan.toBucket && plan.from === plan.to) throw new Error("The destination is the same as the source.");
+  // A move between two names of one bucket could delete its own copies.
+  const mayBeSame = plan.bucket !== plan.toBucket && (withoutTenant(plan.bucket) === plan.toBucket || withoutTenant(plan.toBucket) === plan.bucket);
+  if (plan.move && mayBeSame) throw new Error(`${plan.bucket} and ${plan.toBucket} may be the same bucket. Copy the objects instead.`);
   if (hasDotSegment(plan.to)) throw new Error('The destination cannot contain "." or ".." as a name.');
   if (sourceTest(plan)(plan.to)) throw new Error(`A folder cannot be ${plan.move ? "moved" : "copied"} into itself.`);
 }

@@ -1,7 +1,7 @@
 // The side panel for one object: preview, properties, tags, versions and actions.
 
 import { html, useEffect, useState } from "../vendor/htm-preact.js";
-import { baseName, bytes, exactTime, visible } from "../lib/format.js";
+import { baseName, bytes, exactTime, visible, withoutTenant } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { link } from "../lib/route.js";
 import { downloadObject, readHead, sign, versionQuery } from "../lib/s3.js";
@@ -92,7 +92,7 @@ export function ObjectPanel({ bucket, name, can, session, listing, close, show, 
       </div>
       <${Facts} head=${head} />
       ${session.can.includes("minikv:ManageUsers") &&
-      html`<p><a href=${link("policies", "", { show: "who", resource: `${bucket}/${name}` })}>Check who has access</a></p>`}
+      html`<p><a href=${link("policies", "", { show: "who", resource: `${withoutTenant(bucket)}/${name}` })}>Check who has access</a></p>`}
       <${Metadata} bucket=${bucket} name=${name} head=${head} mayWrite=${mayWrite && !version} changed=${replaced} />
       <${ObjectLock} bucket=${bucket} name=${name} head=${head} can=${can} changed=${reload} />
       ${can.includes("s3:GetObjectTagging") && !version && html`<${Tags} bucket=${bucket} name=${name} mayWrite=${can.includes("s3:PutObjectTagging")} />`}`}

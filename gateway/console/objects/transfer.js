@@ -87,7 +87,7 @@ export function Transfer({ kind, bucket, prefix, items, close, done }) {
   };
   const relocation = (/** @type {string} */ destination) => {
     const [toBucket, to] = splitLocation(destination.endsWith("/") ? destination : `${destination}/`);
-    if (!/^[a-z0-9][a-z0-9.-]+$/.test(toBucket)) throw new Error("The destination must start with the name of a bucket.");
+    if (!/^([\w.@+-]+:)?[a-z0-9][a-z0-9.-]+$/.test(toBucket)) throw new Error("The destination must start with the name of a bucket.");
     return { from: prefix, toBucket, to };
   };
   /** @type {import("../lib/dialogs.js").Submit} */

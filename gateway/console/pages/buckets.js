@@ -79,9 +79,7 @@ function Table({ buckets }) {
         ({ name, created, owner, usage, access }) =>
           html`<tr key=${name}>
             <th scope="row">
-              ${name.includes("/")
-                ? html`<span class="row" title="This bucket is in its tenant's own namespace. To open it, sign in with an access key of that tenant."><${Icon} name="buckets" /><span class="name soft">${name}</span></span>`
-                : html`<a class="row" href=${link("buckets", `${name}/`)}><${Icon} name="buckets" /><span class="name">${name}</span><${PublicBadge} access=${access} /></a>`}
+              <a class="row" href=${link("buckets", `${name.replace("/", ":")}/`)}><${Icon} name="buckets" /><span class="name">${name}</span><${PublicBadge} access=${access} /></a>
             </th>
             ${hasOwners && html`<td class="wide soft">${owner}</td>`}
             ${hasUsage &&

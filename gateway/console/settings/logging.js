@@ -2,6 +2,7 @@
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { Optional, TextField } from "../lib/fields.js";
+import { withoutTenant } from "../lib/format.js";
 import { listBuckets } from "../lib/s3.js";
 import { Switch, useLoad } from "../lib/ui.js";
 import { SettingCard } from "./card.js";
@@ -28,7 +29,7 @@ function Fields({ bucket, stored }) {
   return html`<div class="field"><${Switch} label="Enable access logging" on=${isEnabled} change=${setEnabled} /></div>
     <${Optional} shown=${isEnabled}>
       <${TextField} label="Destination bucket" name="destination" value=${stored?.TargetBucket} suggestions=${buckets.data} hint=${buckets.error?.message ?? "It must belong to the same tenant."} required />
-      <${TextField} label="Destination prefix" name="prefix" value=${stored ? stored.TargetPrefix : `${bucket}/`} />
+      <${TextField} label="Destination prefix" name="prefix" value=${stored ? stored.TargetPrefix : `${withoutTenant(bucket)}/`} />
     <//>`;
 }
 
@@ -37,7 +38,7 @@ export function LoggingCard({ bucket, may }) {
   const loaded = useConfiguration(bucket, LOGGING);
   const stored = loaded.data?.LoggingEnabled;
   /** @type {import("../lib/dialogs.js").Submit} */
-  const send = ({ destination, prefix }) => loaded.save(destination ? { LoggingEnabled: { ...stored, TargetBucket: destination, TargetPrefix: prefix } } : {});
+  const send = ({ destination, prefix }) => loaded.save(destination ? { LoggingEnabled: { ...stored, TargetBucket: bucket.replace(/[^:]*$/, () => withoutTenant(destination)), TargetPrefix: prefix } } : {});
   const items = [
     ["Status", stored ? "Enabled" : "Disabled"],
     ["Destination", stored && `${stored.TargetBucket}/${stored.TargetPrefix ?? ""}`],

@@ -2,6 +2,7 @@
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
+import { withoutTenant } from "../lib/format.js";
 import { link } from "../lib/route.js";
 import { readPolicy, writePolicy } from "../lib/s3.js";
 import { Failure, Field, Loading, tell, useLoad, useWork } from "../lib/ui.js";
@@ -55,10 +56,10 @@ function BucketPolicy({ bucket, access, mayWrite, isAdmin, saved }) {
     <h2>Bucket policy</h2>
     <div class="halves">
       <div>
-        <${PublicChoice} bucket=${bucket} policy=${indexes && { text, indexes }} mayWrite=${mayWrite} change=${setDraft} />
+        <${PublicChoice} bucket=${withoutTenant(bucket)} policy=${indexes && { text, indexes }} mayWrite=${mayWrite} change=${setDraft} />
         ${isJson && text !== data && html`<${AccessPreview} access=${preview} error=${explained.error} />`}
         ${text === data && explained.error && html`<${Failure} error=${explained.error} retry=${explained.reload} />`}
-        ${isAdmin && html`<p><a href=${link("policies", "", { show: "who", resource: `${bucket}/file` })}>Check who has access</a></p>`}
+        ${isAdmin && html`<p><a href=${link("policies", "", { show: "who", resource: `${withoutTenant(bucket)}/file` })}>Check who has access</a></p>`}
       </div>
       <${Field} label="Bucket policy (JSON)">
         <textarea rows=${editorRows(text)} readonly=${!mayWrite} value=${text} spellcheck=${false} placeholder="No policy" aria-invalid=${!isJson} onInput=${(/** @type {any} */ event) => setDraft({ text: event.target.value })}></textarea>

@@ -4,6 +4,7 @@
 
 import { html } from "../vendor/htm-preact.js";
 import { Checkbox, PairsField, TextField, readPairs } from "../lib/fields.js";
+import { withoutTenant } from "../lib/format.js";
 import { RemoteField } from "../lib/remotes.js";
 import { ReplicationStatus } from "../lib/replication-status.js";
 import { RulesCard } from "./card.js";
@@ -77,7 +78,7 @@ export function ReplicationCard({ bucket, may, session }) {
   const rules = loaded.data?.Rules ?? [];
   const save = (/** @type {object[]} */ Rules) => loaded.save(Rules.length > 0 ? { Role: "", ...loaded.data, Rules } : null);
   const form = (/** @type {any} */ rule) => {
-    const { site, destination = bucket, prefix, tags, existing, markers } = flatten(rule);
+    const { site, destination = withoutTenant(bucket), prefix, tags, existing, markers } = flatten(rule);
     const priority = rule.Priority ?? Math.max(0, ...rules.map(({ Priority }) => Priority)) + 1;
     return html`<div class="columns">
         <${RemoteField} kind="sites" label="Site" name="site" value=${site} session=${session} />
@@ -98,5 +99,5 @@ export function ReplicationCard({ bucket, may, session }) {
       mayWrite=${may("PutReplicationConfiguration")}
       ...${{ loaded, rules, describe, form, read, save }}
     />
-    ${session.root && rules.length > 0 && html`<${ReplicationStatus} bucket=${bucket} />`}`;
+    ${session.root && rules.length > 0 && html`<${ReplicationStatus} bucket=${bucket.replace(":", "/")} />`}`;
 }
