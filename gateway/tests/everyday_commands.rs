@@ -438,6 +438,30 @@ fn clients_are_configured_with_the_public_url() {
 }
 
 #[test]
+fn own_ca_is_printed_only_with_a_url_that_it_certifies() {
+    let home = tempfile::tempdir().unwrap();
+    let (dir, proxy_dir) = (home.path(), home.path().join("proxy"));
+    fs::create_dir(&proxy_dir).unwrap();
+    // Stands for a proxy: its certificate is from another CA.
+    let proxy = Server::spawn(&proxy_dir, &["--tls", "auto"], &[]).unwrap();
+    let public = format!("https://{}", proxy.s3).replace("127.0.0.1", "localhost");
+    let flags = ["--tls", "auto", "--s3-url", &public];
+    let _server = Server::spawn(dir, &flags, &[]).unwrap();
+    for command in ["env", "client-config rclone"] {
+        let printed = cli(dir, command);
+        assert!(printed.contains("https://127.0.0.1:") && !printed.contains(&public));
+        assert!(notes_of(dir, command).contains(&public), "{command}");
+    }
+
+    // The URL becomes another name of the server that listens there.
+    let file = proxy_dir.join("minikv-data/credentials.toml");
+    let saved = fs::read_to_string(&file).unwrap();
+    fs::write(file, format!("{saved}\ns3-url = \"{public}\"\n")).unwrap();
+    let printed = cli(&proxy_dir, "env");
+    assert!(printed.contains(&public) && printed.contains("ca.pem"));
+}
+
+#[test]
 fn export_keeps_percent_signs_and_updates_an_older_export_in_place() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

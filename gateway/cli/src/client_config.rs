@@ -1,11 +1,10 @@
 //! `minikv client-config`: settings for other S3 clients, ready to paste. `config::client_snippets` has the texts.
 
 use clap::{Args, ValueEnum};
-use minikv_model::config::Environment;
 use minikv_model::config::client_snippets::{Access, Endpoint, SnippetClient, snippet};
 
-use super::client::same_store;
-use super::connection::{ConnectionArgs, Prefer, ServerConnection};
+use super::connection::ConnectionArgs;
+use super::env;
 use super::exit::Failure;
 use super::output::Output;
 
@@ -22,15 +21,7 @@ pub struct ClientConfigArgs {
 }
 
 pub async fn run(args: &ClientConfigArgs, output: Output) -> Result<(), Failure> {
-    let mut target = ServerConnection::find(
-        &args.target,
-        &Environment::of_process(),
-        Prefer::DataDirectory,
-    )?;
-    same_store::confirm_s3(&target).await?;
-    if let Some(public) = target.public_s3(&args.target)? {
-        target.s3 = public;
-    }
+    let (target, _) = env::for_clients(&args.target, output).await?;
     let keys = target.keys()?;
     let endpoint = target.s3.to_string();
     let text = snippet(

@@ -285,19 +285,6 @@ impl ServerConnection {
             .fix(format!("add --http-endpoint {scheme}://{host}:9001")))
     }
 
-    /// The `s3-url` of the server in the data directory, unless a flag or profile gives an address.
-    /// For a connection that was found with `Prefer::DataDirectory`.
-    pub(crate) fn public_s3(&self, args: &ConnectionArgs) -> Result<Option<Endpoint>, Failure> {
-        if args.endpoint.is_some() || args.profile_name(&Environment::of_process()).is_some() {
-            return Ok(None);
-        }
-        let url = credentials::read_s3_url(&self.data_dir).map_err(|cause| {
-            let path = credentials::path(&self.data_dir);
-            Failure::io(format!("cannot read {}", path.display()), &cause)
-        })?;
-        url.map(|url| url.to_ascii_lowercase().parse()).transpose()
-    }
-
     /// The CA that other clients need. `None` over plain HTTP, or if the system CAs are sufficient.
     pub fn ca_for_clients(&self) -> Option<String> {
         let ca = self.trust.own_ca.as_ref().or(self.trust.ca_cert.as_ref());

@@ -3,7 +3,9 @@
 use clap::{Args, ValueEnum};
 use minikv_model::config::Environment;
 use minikv_model::config::client_snippets::shell_quoted;
+use minikv_server::credentials;
 
+use super::client::endpoint::Endpoint;
 use super::client::same_store;
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::Failure;
@@ -28,18 +30,12 @@ enum Shell {
 }
 
 pub async fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
-    let target = ServerConnection::find(
-        &args.target,
-        &Environment::of_process(),
-        Prefer::DataDirectory,
-    )?;
-    same_store::confirm_s3(&target).await?;
+    let (target, direct) = for_clients(&args.target, output).await?;
     let mut variables = variables(&target)?;
-    if let Some(public) = target.public_s3(&args.target)? {
-        variables.retain(|(name, _)| !["AWS_ENDPOINT_URL_S3", "MINIKV_ENDPOINT"].contains(name));
-        variables.insert(0, ("AWS_ENDPOINT_URL_S3", public.to_string()));
+    if let Some(direct) = direct {
         // minikv's own commands must keep working while a proxy is down or out of reach.
-        variables.push(("MINIKV_ENDPOINT", target.s3.to_string()));
+        variables.retain(|(name, _)| *name != "MINIKV_ENDPOINT");
+        variables.push(("MINIKV_ENDPOINT", direct.to_string()));
     }
     // Later commands check that these variables name one store.
     let http = if target.misses_http {
@@ -49,6 +45,40 @@ pub async fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
     };
     variables.push(("MINIKV_HTTP_ENDPOINT", http));
     print(args, &variables, output)
+}
+
+/// The server as other clients reach it. If that is at its `s3-url`, also returns the direct address.
+pub(crate) async fn for_clients(
+    args: &ConnectionArgs,
+    output: Output,
+) -> Result<(ServerConnection, Option<Endpoint>), Failure> {
+    let environment = Environment::of_process();
+    let mut target = ServerConnection::find(args, &environment, Prefer::DataDirectory)?;
+    same_store::confirm_s3(&target).await?;
+    if args.endpoint.is_some() || args.profile_name(&environment).is_some() {
+        return Ok((target, None));
+    }
+    let url = credentials::read_s3_url(&target.data_dir).map_err(|cause| {
+        let path = credentials::path(&target.data_dir);
+        Failure::io(format!("cannot read {}", path.display()), &cause)
+    })?;
+    let Some(url) = url else {
+        return Ok((target, None));
+    };
+    let public: Endpoint = url.to_ascii_lowercase().parse()?;
+    // Clients will trust only this CA, so they would reject a proxy with a certificate of its own.
+    if let Some(ca) = &target.trust.own_ca
+        && public.is_https()
+        && !same_store::is_certified_by(&public, ca).await
+    {
+        output.warning(&format!(
+            "s3-url {public} does not respond with a certificate of --tls auto, so these settings use {}",
+            target.s3
+        ));
+        return Ok((target, None));
+    }
+    let direct = std::mem::replace(&mut target.s3, public);
+    Ok((target, Some(direct)))
 }
 
 pub fn print(args: &EnvArgs, variables: &[(&str, String)], output: Output) -> Result<(), Failure> {

@@ -4,6 +4,7 @@
 //!
 //! Elsewhere: which addresses are doubtful (`port_pair`).
 
+use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join;
@@ -39,6 +40,16 @@ pub(crate) async fn confirm_s3(server: &ServerConnection) -> Result<(), Failure>
         }
         _ => Ok(()),
     }
+}
+
+/// Whether an S3 port of minikv responds with a certificate that this CA has signed.
+pub(crate) async fn is_certified_by(endpoint: &Endpoint, ca: &Path) -> bool {
+    let trust = Trust {
+        ca_cert: Some(ca.to_owned()),
+        ..Trust::default()
+    };
+    let found = probe(endpoint, "/_minikv/livez", &trust).await;
+    matches!(found, Ok(ProbeResult::Store(_)))
 }
 
 pub(super) async fn check(
