@@ -109,11 +109,13 @@ fn make_directory(parent: &Path, part: &str) -> io::Result<PathBuf> {
     if directory.is_dir() {
         return Ok(directory);
     }
-    // From now on, the name `a%` is reserved for the file of `a`.
+    // From now on, the name `a%` is reserved for the file of `a`. If the key `a%` already has its
+    // escaped name, then `a%` is not its file, and must not replace that.
     let name = directory.file_name().unwrap_or_default().to_string_lossy();
     let neighbor = format!("{name}%");
-    if keeps_percent_signs(&neighbor) && parent.join(&neighbor).is_file() {
-        fs::rename(parent.join(&neighbor), parent.join(escaped(&neighbor)))?;
+    let (own, fallback) = (parent.join(&neighbor), parent.join(escaped(&neighbor)));
+    if keeps_percent_signs(&neighbor) && own.is_file() && !fallback.exists() {
+        fs::rename(own, fallback)?;
     }
     if directory.is_file() {
         fs::rename(&directory, beside_directory(parent, part))?;
@@ -201,6 +203,21 @@ mod tests {
             let found = ["a%", "a%25", "a/b%", "a/b/c"]
                 .map(|file| fs::read_to_string(dir.path().join(file)).unwrap());
             assert_eq!(found, ["a", "a%", "a/b", "a/b/c"]);
+        }
+    }
+
+    #[test]
+    fn removed_directory_is_exported_again_without_mixing_up_its_neighbors() {
+        let dir = tempfile::tempdir().unwrap();
+        let keys = ["a", "a%", "a/b"];
+        for _ in 0..2 {
+            for key in keys {
+                export(dir.path(), key);
+            }
+            let found = ["a%", "a%25", "a/b"]
+                .map(|file| fs::read_to_string(dir.path().join(file)).unwrap());
+            assert_eq!(found, keys);
+            fs::remove_dir_all(dir.path().join("a")).unwrap();
         }
     }
 
