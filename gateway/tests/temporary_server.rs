@@ -5,7 +5,15 @@ use std::process::Stdio;
 
 use crate::groups::{cli, rejected};
 use crate::process::signed::Key;
-use crate::process::{Server, fails, minikv};
+use crate::process::{Server, fails, minikv, run, text};
+
+fn flags_for(server: &Server) -> String {
+    let root = Key::of(&server.ready);
+    format!(
+        "--endpoint {} --http-endpoint {} --access-key={} --secret-key={}",
+        server.s3, server.http, root.access_key, root.secret_key
+    )
+}
 
 #[test]
 fn temporary_server_leaves_nothing_behind_however_it_ends() {
@@ -29,11 +37,7 @@ fn temporary_server_leaves_nothing_behind_however_it_ends() {
             "--auto-encryption",
         ];
         let server = Server::spawn(dir, &flags, &variables).unwrap();
-        let root = Key::of(&server.ready);
-        let at = format!(
-            "--endpoint {} --http-endpoint {} --access-key={} --secret-key={}",
-            server.s3, server.http, root.access_key, root.secret_key
-        );
+        let at = flags_for(&server);
         cli(dir, &format!("health --wait {at}"));
         assert_eq!(cli(dir, &format!("ls uploads/ {at}")), "");
         cli(dir, &format!("put uploads/a file {at}"));
@@ -48,6 +52,29 @@ fn temporary_server_leaves_nothing_behind_however_it_ends() {
         assert_eq!(fs::read_dir(dir.join("data")).unwrap().count(), 1);
         assert!(!fs::exists("/minikv-temporary").unwrap());
     }
+}
+
+#[test]
+fn temporary_server_is_full_at_half_of_its_memory() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let content = "four".repeat(1 << 20);
+    fs::write(dir.join("file"), &content).unwrap();
+    let variables = [
+        ("MINIKV_LIMITS_MEMORY_MIB", "128"),
+        ("MINIKV_STORE_SEGMENT_MIB", "4"),
+    ];
+    let server = Server::spawn(dir, &["--temporary"], &variables).unwrap();
+    let at = flags_for(&server);
+    let mut uploads = (0..16).map(|number| {
+        let line = format!("put demo/{number} file --json {at}");
+        run(dir, &line.split(' ').collect::<Vec<_>>())
+    });
+    let failed = uploads.find(|upload| !upload.status.success());
+    let error = text(&failed.expect("64 MiB were accepted").stderr);
+    assert!(error.contains("InsufficientStorage"), "{error}");
+    assert!(cli(dir, &format!("get demo/0 {at}")) == content);
+    cli(dir, &format!("rm demo/0 {at}"));
 }
 
 #[test]

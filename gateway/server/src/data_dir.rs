@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_base::env::Env;
 use minikv_base::env::disk::{DiskPath, MemoryDisk, RealDisk};
+use minikv_base::env::{Env, memory};
 use minikv_model::config::drives::{DATA_DIR_ON_DRIVE, expand_with_home, is_in_use, names_drives};
 use minikv_model::config::{ConfigError, Environment, LoadedConfig, ServerRole};
 pub use minikv_storage::mirror::MirrorError;
@@ -237,10 +237,11 @@ impl DataDir {
         }
     }
 
-    /// Nothing remains of it, however the process ends.
+    /// Nothing remains of it, however the process ends. It holds as much as the memory budget, which
+    /// is half of a temporary server's memory.
     pub(crate) fn in_memory(path: &Path) -> DataDir {
         DataDir {
-            root: DiskPath::new(Arc::new(MemoryDisk::default()), path),
+            root: DiskPath::new(Arc::new(MemoryDisk::with_capacity(memory::budget())), path),
             mirror: None,
         }
     }

@@ -22,7 +22,16 @@ pub fn set_memory_budget(settings: &ServerSettings) {
     memory::set_budget(budget_mib(settings) << 20);
 }
 
+/// A temporary server keeps its data in the other half.
 fn budget_mib(settings: &ServerSettings) -> u64 {
+    if settings.added.temporary {
+        total_mib(settings) / 2
+    } else {
+        total_mib(settings)
+    }
+}
+
+fn total_mib(settings: &ServerSettings) -> u64 {
     match settings.added.memory_mib {
         0 => memory::available() >> 20,
         mib => mib.into(),
@@ -64,9 +73,9 @@ pub(crate) fn warn_about_memory(settings: &ServerSettings, is_in_cluster: bool) 
             "the memory budget is too small, so the server may exceed it under load; give it more memory"
         );
     }
-    if memory_mib > available_mib {
+    if total_mib(settings) > available_mib {
         tracing::warn!(
-            memory_mib,
+            memory_mib = total_mib(settings),
             available_mib,
             "limits.memory-mib exceeds the available memory, so the kernel may kill the server; lower or remove it"
         );

@@ -20,16 +20,28 @@ use parking_lot::Mutex;
 
 use super::{DirEntry, DirLock, Disk, File, Open, Space};
 
-/// The reported capacity, which is never used up. A log needs free space in order to open.
+/// The capacity of a disk without one, which is never used up. A log needs free space in order to open.
 const CAPACITY: u64 = 64 << 30;
 
 #[derive(Clone, Default)]
-pub struct MemoryDisk(Arc<Mutex<BTreeMap<PathBuf, Node>>>);
+pub struct MemoryDisk {
+    nodes: Arc<Mutex<BTreeMap<PathBuf, Node>>>,
+    capacity: Option<u64>,
+}
 
 #[derive(Clone)]
 enum Node {
     Dir,
     File(Arc<MemoryFile>),
+}
+
+impl Node {
+    fn size(&self) -> u64 {
+        match self {
+            Node::Dir => 0,
+            Node::File(file) => file.size(),
+        }
+    }
 }
 
 struct Locked;
@@ -52,6 +64,16 @@ fn parent_exists(nodes: &BTreeMap<PathBuf, Node>, path: &Path) -> io::Result<()>
 }
 
 impl MemoryDisk {
+    /// A disk whose files use up its free space, so that a node stops accepting data. The disk itself
+    /// rejects no write.
+    #[doc(hidden)]
+    pub fn with_capacity(bytes: u64) -> MemoryDisk {
+        MemoryDisk {
+            nodes: Arc::default(),
+            capacity: Some(bytes),
+        }
+    }
+
     /// Starts with the contents of a directory on another disk. Only changes take memory; the other
     /// disk is never written to.
     pub fn over(other: Arc<dyn Disk>, dir: &Path) -> io::Result<MemoryDisk> {
@@ -69,7 +91,7 @@ impl MemoryDisk {
                 Err(error) if is_dir => return Err(error),
                 Err(_) => Node::File(Arc::new(MemoryFile::over(other.clone(), path.clone(), len))),
             };
-            disk.0.lock().insert(path, node);
+            disk.nodes.lock().insert(path, node);
         }
         Ok(disk)
     }
@@ -77,7 +99,7 @@ impl MemoryDisk {
 
 impl Disk for MemoryDisk {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
-        let mut nodes = self.0.lock();
+        let mut nodes = self.nodes.lock();
         match (nodes.get(path), how) {
             (Some(_), Open::CreateNew) => Err(ErrorKind::AlreadyExists.into()),
             (Some(Node::File(file)), _) => {
@@ -96,7 +118,7 @@ impl Disk for MemoryDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut nodes = self.0.lock();
+        let mut nodes = self.nodes.lock();
         for dir in path.ancestors().filter(|dir| !is_root(dir)) {
             match nodes.get(dir) {
                 Some(Node::File(_)) => return Err(ErrorKind::AlreadyExists.into()),
@@ -107,7 +129,7 @@ impl Disk for MemoryDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut nodes = self.0.lock();
+        let mut nodes = self.nodes.lock();
         parent_exists(&nodes, to)?;
         if !nodes.contains_key(from) {
             return Err(ErrorKind::NotFound.into());
@@ -126,7 +148,7 @@ impl Disk for MemoryDisk {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let mut nodes = self.0.lock();
+        let mut nodes = self.nodes.lock();
         if nodes.keys().any(|other| other.parent() == Some(path)) {
             return Err(ErrorKind::DirectoryNotEmpty.into());
         }
@@ -135,24 +157,21 @@ impl Disk for MemoryDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        let nodes = self.0.lock();
+        let nodes = self.nodes.lock();
         if !is_dir(&nodes, dir) {
             return Err(ErrorKind::NotFound.into());
         }
         let entries = nodes.iter().filter(|(path, _)| path.parent() == Some(dir));
         let entries = entries.map(|(path, node)| DirEntry {
             path: path.clone(),
-            len: match node {
-                Node::Dir => 0,
-                Node::File(file) => file.size(),
-            },
+            len: node.size(),
             is_dir: matches!(node, Node::Dir),
         });
         Ok(entries.collect())
     }
 
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
-        let there = match is_dir(&self.0.lock(), dir) {
+        let there = match is_dir(&self.nodes.lock(), dir) {
             true => Ok(()),
             false => Err(ErrorKind::NotFound.into()),
         };
@@ -160,15 +179,19 @@ impl Disk for MemoryDisk {
     }
 
     fn space(&self, _: &Path) -> io::Result<Space> {
+        let (capacity, used): (u64, u64) = match self.capacity {
+            Some(capacity) => (capacity, self.nodes.lock().values().map(Node::size).sum()),
+            None => (CAPACITY, 0),
+        };
         Ok(Space {
-            capacity: CAPACITY,
-            free: CAPACITY,
+            capacity,
+            free: capacity.saturating_sub(used),
         })
     }
 
     /// Takes no real lock, because no other process can reach this disk.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
-        let mut nodes = self.0.lock();
+        let mut nodes = self.nodes.lock();
         parent_exists(&nodes, path)?;
         let file = || Node::File(Arc::default());
         nodes.entry(path.to_owned()).or_insert_with(file);
