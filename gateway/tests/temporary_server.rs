@@ -100,11 +100,17 @@ fn temporary_server_rejects_settings_that_need_a_disk_or_a_cluster() {
         &["--engine", "sled"],
         &["--tls", "auto"],
         &["--advertise-addr", "127.0.0.1:1"],
+        &["--cluster", "0123456789abcdef0123456789abcdef"],
     ] {
         let started = Server::spawn(dir, &[&["--temporary"][..], flags].concat(), &[]);
         let error = started.err().unwrap();
         assert!(error.contains("a temporary server"), "{flags:?}: {error}");
     }
+    let variables = [("MINIKV_TEMPORARY", "true"), ("MINIKV_DATA_DIR", "data")];
+    let error = Server::spawn(dir, &[], &variables).err().unwrap();
+    assert!(error.contains("a temporary server"), "{error}");
+    let in_image = [variables[0], ("STATE_DIRECTORY", "data")];
+    let _server = Server::spawn(dir, &[], &in_image).unwrap();
     assert_eq!(fs::read_dir(dir).unwrap().count(), 1, "only the log");
 }
 

@@ -1,7 +1,7 @@
 //! Adapts the settings to a temporary server, whose data directory is in memory.
 //!
-//! Always true: a setting that needs files on disk, or other nodes, is an error. A data directory is
-//! ignored unless it is a flag, because the container image sets one.
+//! Always true: a setting that needs files on disk, or other nodes, is an error. Only the flag
+//! `--temporary` overrides a configured data directory, so a stray variable cannot make a store forget its data.
 
 use super::sources::Origins;
 use super::{Config, ConfigError, Engine, ServerRole, SettingOrigin, TlsMode};
@@ -10,9 +10,15 @@ use super::{Config, ConfigError, Engine, ServerRole, SettingOrigin, TlsMode};
 const DATA_DIR: &str = "/minikv-temporary";
 
 pub(super) fn apply(config: &mut Config, origins: &Origins) -> Result<(), ConfigError> {
-    let is_flag = matches!(origins.get("data-dir"), Some(SettingOrigin::Flag(_)));
+    let names_data_dir = match origins.get("data-dir") {
+        None => false,
+        Some(SettingOrigin::Flag(_)) => true,
+        // The default of the container image and of systemd.
+        Some(SettingOrigin::Variable(name)) if name == "STATE_DIRECTORY" => false,
+        Some(_) => !matches!(origins.get("temporary"), Some(SettingOrigin::Flag(_))),
+    };
     let conflicts = [
-        ("data-dir", is_flag),
+        ("data-dir", names_data_dir),
         ("drives", !config.drives.is_empty()),
         (
             "keyring",
@@ -34,6 +40,10 @@ pub(super) fn apply(config: &mut Config, origins: &Origins) -> Result<(), Config
                 .as_ref()
                 .is_some_and(|join| !join.expose().is_empty()),
         ),
+        (
+            "cluster",
+            config.cluster.as_ref().is_some_and(|id| !id.is_empty()),
+        ),
         ("initial-nodes", !config.initial_nodes.is_empty()),
         (
             "advertise-addr",
@@ -46,7 +56,7 @@ pub(super) fn apply(config: &mut Config, origins: &Origins) -> Result<(), Config
     if let Some((key, _)) = conflicts.into_iter().find(|(_, is_conflict)| *is_conflict) {
         return Err(ConfigError::BadValue {
             key: key.to_owned(),
-            value: "set like this".to_owned(),
+            value: "used here".to_owned(),
             origin: origins.get(key).cloned().unwrap_or(SettingOrigin::Default),
             what: "a temporary server is a single node that keeps no files on disk; remove this setting, or `temporary`".to_owned(),
         });
