@@ -39,6 +39,7 @@ fn temporary_server_leaves_nothing_behind_however_it_ends() {
         let server = Server::spawn(dir, &flags, &variables).unwrap();
         let at = flags_for(&server);
         cli(dir, &format!("health --wait {at}"));
+        rejected(dir, "ls", "for a temporary server");
         assert_eq!(cli(dir, &format!("ls uploads/ {at}")), "");
         cli(dir, &format!("put uploads/a file {at}"));
         assert!(cli(dir, &format!("get uploads/a {at}")) == content);

@@ -303,7 +303,7 @@ impl ServerConnection {
                     credentials::path(&self.data_dir).display()
                 ),
             )
-            .fix("run this command where the server was started, or specify its data directory with --data-dir DIR; to use keys from flags or the environment, add --endpoint or unset MINIKV_DATA_DIR")
+            .fix("run this command where the server was started, or specify its data directory with --data-dir DIR; to use keys from flags or the environment, add --endpoint or unset MINIKV_DATA_DIR\nfor a temporary server, set the variables that it printed at startup")
         })
     }
 }

@@ -100,6 +100,8 @@ minikv {version} ready in {took} ms
   S3     {s3}
   HTTP   {http}
 
+  To use minikv or an AWS client in another terminal, first run:
+  unset MINIKV_DATA_DIR MINIKV_ENDPOINT MINIKV_PROFILE
   export AWS_ENDPOINT_URL_S3={s3} MINIKV_HTTP_ENDPOINT={http} AWS_DEFAULT_REGION={region}
   export AWS_ACCESS_KEY_ID={access} AWS_SECRET_ACCESS_KEY={secret}
 
