@@ -43,7 +43,9 @@ pub async fn run(args: HealthArgs, output: Output) -> Result<(), Failure> {
         None => check(&args.target, timeout).await?,
         Some(limit) => {
             let limit = limit.or(args.timeout).unwrap_or(DEFAULT_WAIT);
-            wait_until_ready(&args.target, timeout.min(limit), limit).await?
+            // Even `--wait 0` makes one attempt that can succeed.
+            let timeout = timeout.min(limit.max(Duration::from_secs(1)));
+            wait_until_ready(&args.target, timeout, limit).await?
         }
     };
     output.answer(
