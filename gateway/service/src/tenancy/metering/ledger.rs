@@ -109,6 +109,16 @@ impl Ledger {
             .collect())
     }
 
+    /// `None` if the record is missing. Does not read its content.
+    pub async fn etag(&self, key: &str) -> Result<Option<String>, KvError> {
+        let Some(bucket) = self.kv().bucket(audit::BUCKET).await? else {
+            return Ok(None);
+        };
+        let which = VersionSelector::Current;
+        let version = self.kv().head(&bucket, key.as_bytes(), &which).await?;
+        Ok(version.map(|version| version.new.etag))
+    }
+
     /// A record and its ETag. A missing record is empty, and has no ETag.
     pub async fn read<T>(&self, key: &str) -> Result<(T, Option<String>), KvError>
     where

@@ -3,7 +3,7 @@
 //! ```text
 //!   a request         adds to its tenant's counts in memory (`meter`)
 //!   every 30 s        the counts become a numbered batch (`outbox`), which is added to the day's record
-//!   after writes      the tenants' sizes are sampled, and recorded if one has changed
+//!   after traffic     the leader of group 0 samples the tenants' sizes, and records them if one has changed
 //!   a report          sums the records of a month (`report`)
 //! ```
 //! Always true:
@@ -45,7 +45,7 @@ use crate::store::{GatewayStore, KvError, TenantId};
 use crate::tenancy::tenant::is_system;
 
 const INTERVAL: Duration = Duration::from_secs(30);
-/// Root and lifecycle rules change sizes without a counted write, so one node also samples regularly.
+/// Root and lifecycle rules change sizes without any traffic, so they are also sampled regularly.
 const ROUNDS_PER_SAMPLE: u64 = 10;
 /// The shutdown timeouts for the last counts and for the last sample.
 const TRAFFIC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,6 +59,8 @@ pub struct Metering {
     outbox: tokio::sync::Mutex<Outbox>,
     /// The storage record that was read last, with its ETag. Reading it again could wake the drives.
     known_sizes: Mutex<(StorageRecord, Option<String>)>,
+    /// The ETag of the day's traffic record in the previous round.
+    seen_traffic: Mutex<Option<String>>,
     may_have_undated: AtomicBool,
     needs_sample: AtomicBool,
     /// The last day on which this process wrote a record, and the last on which it removed old ones.
@@ -111,6 +113,7 @@ impl Metering {
             ledger: Ledger(store),
             outbox: tokio::sync::Mutex::new(outbox),
             known_sizes: Mutex::default(),
+            seen_traffic: Mutex::default(),
             may_have_undated: AtomicBool::new(true),
             needs_sample: AtomicBool::new(false),
             written_on: AtomicU64::new(0),
@@ -171,8 +174,9 @@ impl Metering {
                 return saved;
             };
             let dated = run_if(&self.may_have_undated, self.date_undated(today)).await;
+            let noticed = self.notice_traffic(today).await;
             let sampled = run_if(&self.needs_sample, self.sample()).await;
-            saved.and(dated).and(sampled)?;
+            saved.and(dated).and(noticed).and(sampled)?;
             if self.written_on.load(Ordering::Relaxed) == today
                 && self.expired_on.load(Ordering::Relaxed) != today
             {
@@ -185,11 +189,7 @@ impl Metering {
 
     async fn save_traffic(&self) -> Result<(), KvError> {
         let mut outbox = self.outbox.lock().await;
-        let tally = self.meter.take();
-        if tally.values().any(|counts| counts.writes > 0) {
-            self.needs_sample.store(true, Ordering::Relaxed);
-        }
-        outbox.collect(tally, trusted_day(self.ledger.kv()));
+        outbox.collect(self.meter.take(), trusted_day(self.ledger.kv()));
         let mut result = Ok(());
         for day in outbox.days() {
             while let Some(batch) = outbox.batch(day, random::u64) {
@@ -229,6 +229,20 @@ impl Metering {
             let end = |record: &mut TrafficRecord| record.end_move(batch.writer);
             self.ledger.update(UNDATED, end).await?;
         }
+    }
+
+    /// A sample reads a row per tenant from every group, so one node takes it for all servers.
+    async fn notice_traffic(&self, today: Day) -> Result<(), KvError> {
+        if self.ledger.kv().led_directory().is_none() {
+            return Ok(());
+        }
+        let etag = self.ledger.etag(&key_of(TRAFFIC, today)).await?;
+        let mut seen = self.seen_traffic.lock();
+        if *seen != etag {
+            *seen = etag;
+            self.needs_sample.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Records the tenants' sizes, if any has changed.

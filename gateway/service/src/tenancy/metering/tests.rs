@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
+use futures::future::join_all;
 use minikv_base::env::Env;
 use minikv_node::{Limits, Node, NodeOptions};
 
@@ -161,6 +162,22 @@ impl World {
         self.metering.add(day, &batch).await.unwrap();
     }
 
+    async fn store_five_bytes(&self) {
+        let store = &self.metering.ledger.0;
+        let create = CreateBucket {
+            name: "files".to_owned(),
+            tenant: self.acme,
+            owner: "ann".to_owned(),
+            versioning: Versioning::Off,
+            lock: false,
+            settings: Bytes::new(),
+        };
+        let bucket = store.kv().create_bucket(create).await.unwrap();
+        let (key, value) = (Bytes::from_static(b"a"), Bytes::from_static(b"hello"));
+        let put = objects::put(store, &bucket, key, value, "etag", Conditions::default());
+        put.await.unwrap();
+    }
+
     async fn objects(&self) -> Vec<Version> {
         let store = &self.metering.ledger.0;
         let bucket = own_bucket(store.kv()).await.unwrap();
@@ -191,19 +208,7 @@ async fn storage_is_billed_for_days_without_a_record() {
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_store_writes_nothing() {
     let world = World::start().await;
-    let store = &world.metering.ledger.0;
-    let create = CreateBucket {
-        name: "files".to_owned(),
-        tenant: world.acme,
-        owner: "ann".to_owned(),
-        versioning: Versioning::Off,
-        lock: false,
-        settings: Bytes::new(),
-    };
-    let bucket = store.kv().create_bucket(create).await.unwrap();
-    let (key, value) = (Bytes::from_static(b"a"), Bytes::from_static(b"hello"));
-    let put = objects::put(store, &bucket, key, value, "etag", Conditions::default());
-    put.await.unwrap();
+    world.store_five_bytes().await;
     world.resize(world.today - 3, 0, 5).await;
 
     let before = world.objects().await;
@@ -211,6 +216,25 @@ async fn idle_store_writes_nothing() {
     assert_eq!(report.days.last().unwrap().stored_bytes, 5);
     world.metering.stop().await;
     assert_eq!(world.objects().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_samples_the_sizes_after_the_traffic_of_any_server() {
+    let world = World::start().await;
+    world.store_five_bytes().await;
+    world.metering.round().await.unwrap();
+    assert!(world.objects().await.is_empty());
+
+    let servers = (0..8).map(|_| world.download(Some(world.today), 1));
+    join_all(servers).await;
+    world.metering.round().await.unwrap();
+    let (record, _) = world.metering.storage_record(world.today).await.unwrap();
+    assert_eq!(record.tenants[&world.acme.0].bytes, 5);
+    let report = world.report(world.month(0)).await;
+    assert_eq!(
+        report.tenants[0].traffic.reads, 8,
+        "a batch was overwritten"
+    );
 }
 
 /// A server was killed after it had added the undated counts to a day, and before it removed them.
