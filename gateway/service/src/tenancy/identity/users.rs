@@ -134,7 +134,7 @@ impl Identities {
             self.change(&|view| delete_if_unused(view, id, grant))
                 .await?;
         }
-        metering::keep_name(&self.kv, name).await;
+        metering::keep_name(&self.kv, name).await?;
         let plan = |view: &IdentityView<'_>| -> Planned<TenantId> {
             let (id, grants) = settled!(deletable(view, by, name, departing)?);
             if let Some(grant) = grants.first() {

@@ -76,18 +76,20 @@ fn trusted_day(kv: &Kv) -> Option<Day> {
     trusted_seconds(kv).map(|seconds| seconds / DAY_SECONDS)
 }
 
-/// Keeps the name of a tenant that is about to be deleted, for later reports. A failure is only
-/// logged, because tenants must be deletable on a full disk.
-pub(crate) fn keep_name<'a>(kv: &'a Kv, name: &'a str) -> BoxFuture<'a, ()> {
+/// Keeps the name of a tenant that is about to be deleted, for later reports. A full disk is only
+/// logged, because deleting must remain possible.
+pub(crate) fn keep_name<'a>(kv: &'a Kv, name: &'a str) -> BoxFuture<'a, Result<(), KvError>> {
     Box::pin(async move {
         let ledger = Ledger(GatewayStore::local(kv.clone()));
         let kept = match kv.identities(|view| view.tenant_named(name)).await {
             Ok(Some(tenant)) if !is_system(name) => ledger.put_name(tenant.id, name).await,
             found => found.map(drop),
         };
-        if let Err(error) = kept {
+        if let Err(error @ KvError::NoRoom(_)) = &kept {
             tracing::warn!(%error, tenant = name, "cannot keep the tenant's name; usage reports will show only its ID");
+            return Ok(());
         }
+        kept
     })
 }
 
