@@ -448,6 +448,46 @@ fn interrupted_transfers_count_only_what_was_transferred() {
 }
 
 #[test]
+fn roots_work_and_a_suspended_tenants_denied_requests_are_free() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start_node(dir, &["--audit=false"]);
+    let mut customer = Customer::sign_up(single_tenant(dir), &server.s3);
+    customer.put_and_get(&server.s3, "pub/a", 1_000);
+    let root = Key::of_root(dir);
+    succeeded(s3(&root, &server.s3, "PUT /acme%3Afiles/b", &[], "free"));
+    succeeded(s3(&root, &server.s3, "GET /acme%3Afiles/pub/a", &[], ""));
+
+    let (key, authorization) = (customer.key.clone(), customer.basic());
+    let assert_denied = |method: &str| {
+        let body = if method == "PUT" { "denied" } else { "" };
+        let signed = s3(
+            &key,
+            &server.s3,
+            &format!("{method} /files/pub/a"),
+            &[],
+            body,
+        );
+        let (body, headers) = (body.as_bytes(), [("authorization", &*authorization)]);
+        let anonymous = http(&server.s3, method, "/files/pub/a", &[], body);
+        let by_key = http(&server.http, method, "/kv/v1/files/pub/a", &headers, body);
+        assert_eq!([signed.0, anonymous.0, by_key.0], [403; 3], "{method}");
+    };
+    cli(dir, "tenant suspend acme --read-only");
+    assert_denied("PUT");
+    customer.s3(&server.s3, "GET /files/pub/a", "", [0, 1_000, 1, 0]);
+    cli(dir, "tenant suspend acme");
+    assert_denied("PUT");
+    assert_denied("GET");
+
+    cli(dir, "backup vault");
+    cli(dir, "tenant export acme out");
+    cli(dir, "tenant delete acme --purge --yes");
+    let addresses = [server.http.clone()];
+    assert_eq!(reported(&root, &addresses, "acme"), customer.counts);
+}
+
+#[test]
 fn usage_survives_a_shutdown_a_restore_and_the_tenants_deletion() {
     let (home, restored) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let dir = home.path();

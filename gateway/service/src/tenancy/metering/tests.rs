@@ -1,10 +1,14 @@
 //! Tests the rules, and a real store with records of earlier months.
 #![allow(clippy::unwrap_used)]
 
+use std::path::Path;
+
 use bytes::Bytes;
 use futures::future::join_all;
 use minikv_base::env::Env;
+use minikv_base::env::disk::{Disk, Open};
 use minikv_node::{Limits, Node, NodeOptions};
+use minikv_sim::{Latency, Poller, SimDisk};
 
 use super::calendar::{format_day, parse_day};
 use super::ledger::{decode, encode};
@@ -108,28 +112,36 @@ struct World {
     acme: TenantId,
     today: Day,
     _node: Arc<Node>,
-    _dir: tempfile::TempDir,
+    _dir: Option<tempfile::TempDir>,
+}
+
+fn options(dir: &Path) -> NodeOptions {
+    NodeOptions {
+        root: Some(Credentials {
+            access_key: "AK".into(),
+            secret_key: "SK".into(),
+        }),
+        limits: Limits {
+            segment_bytes: Some(512 << 10),
+            ..Limits::default()
+        },
+        ..NodeOptions::new(dir)
+    }
 }
 
 impl World {
     async fn start() -> World {
         let dir = tempfile::tempdir().unwrap();
-        let options = NodeOptions {
-            root: Some(Credentials {
-                access_key: "AK".into(),
-                secret_key: "SK".into(),
-            }),
-            limits: Limits {
-                segment_bytes: Some(8 << 20),
-                ..Limits::default()
-            },
-            ..NodeOptions::new(dir.path())
-        };
-        let node = Node::start(Env::real(), options).await.unwrap();
+        let node = Node::start(Env::real(), options(dir.path())).await;
+        World::of(node.unwrap(), Some(dir)).await
+    }
+
+    async fn of(node: Arc<Node>, dir: Option<tempfile::TempDir>) -> World {
         let kv = node.kv();
-        while node.ready().is_err() || trusted_day(&kv).is_none() {
-            clock::sleep(Duration::from_millis(20)).await;
-        }
+        let is_ready = || node.ready().is_ok() && trusted_day(&kv).is_some();
+        Poller::within_secs(60)
+            .until("the node is ready", is_ready)
+            .await;
         World {
             acme: kv.ensure_tenant("acme").await.unwrap(),
             today: trusted_day(&kv).unwrap(),
@@ -272,6 +284,63 @@ async fn expiry_keeps_25_months_and_the_sizes_that_they_begin_with() {
     assert!((oldest.tenants[0].gb_months - 1.0).abs() < 1e-9);
     let expired = world.report(world.month(KEPT_MONTHS + 2)).await;
     assert!(expired.tenants.is_empty() && !expired.warnings.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trial_expires_no_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_trial(Env::real(), options(dir.path())).await;
+    let world = World::of(node.unwrap(), Some(dir)).await;
+    for ago in 0..30 {
+        world.download(Some(world.month(ago).first_day), 7).await;
+    }
+    world.metering.expire(world.today).await.unwrap();
+    assert_eq!(world.objects().await.len(), 30);
+}
+
+#[test]
+fn counts_wait_while_the_disk_is_full() {
+    minikv_sim::run(1, async {
+        let (disk, ms) = (SimDisk::new(1), Duration::from_millis);
+        disk.plant_dir("/").unwrap();
+        disk.set_capacity(256 << 20);
+        disk.set_latency(Latency {
+            write: (ms(1), ms(2)),
+            sync: (ms(1), ms(4)),
+        });
+        let (data, filler) = (Path::new("/data"), Path::new("/filler"));
+        let node = Node::start(disk.env(), options(data)).await;
+        let world = &World::of(node.unwrap(), None).await;
+        let (metering, month) = (&world.metering, world.month(0));
+        world.download(Some(world.today), 100).await;
+
+        let free = disk.space(data).unwrap().free;
+        disk.open(filler, Open::CreateNew)
+            .unwrap()
+            .allocate(free)
+            .unwrap();
+        let is_full = || async move {
+            let written = metering.ledger.put_name(world.acme, "acme").await;
+            matches!(written, Err(KvError::NoRoom(_)))
+        };
+        let poller = Poller::within_secs(60).every_ms(500);
+        poller.until_async("writes are rejected", is_full).await;
+        let tally = [((world.acme.0, world.today), TrafficCounts::read(20))];
+        metering
+            .outbox
+            .lock()
+            .await
+            .collect(tally.into(), Some(world.today));
+        let report = world.report(month).await;
+        assert_eq!(report.tenants[0].traffic.bytes_out, 100);
+        assert!(report.warnings[0].contains("cannot store"), "{report:?}");
+        keep_name(metering.ledger.kv(), "acme").await.unwrap();
+
+        disk.remove(filler).unwrap();
+        let is_stored = || async move { metering.round().await.is_ok() };
+        poller.until_async("the counts are stored", is_stored).await;
+        assert_eq!(world.report(month).await.tenants[0].traffic.bytes_out, 120);
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]
