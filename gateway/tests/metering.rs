@@ -523,17 +523,15 @@ fn usage_survives_a_shutdown_a_restore_and_the_tenants_deletion() {
     let rows = Vec::from_iter(csv.lines().map(|line| Vec::from_iter(line.split(','))));
     assert_eq!(
         rows[0].join(" "),
-        "tenant gb_months bytes_in bytes_out reads writes id deleted"
+        "tenant gb_months bytes_in bytes_out reads writes"
     );
     assert_eq!(
         rows[1][2..6],
         customer.counts.map(|count| count.to_string())
     );
     assert_eq!(rows[2][2..6], ["0"; 4]);
-    assert_eq!(
-        [rows[1][0], rows[1][7], rows[2][0], rows[2][7]],
-        ["acme", "true", "acme", "false"]
-    );
+    assert!(rows[1][0].starts_with("acme (deleted tenant "), "{csv}");
+    assert_eq!(rows[2][0], "acme");
 }
 
 #[test]

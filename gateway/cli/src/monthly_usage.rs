@@ -2,6 +2,8 @@
 //!
 //! Always true: a spreadsheet does not run a name in the CSV as a formula, or read it as a number.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use http::Method;
 use minikv_admin::http::metering::ROUTE;
@@ -92,11 +94,20 @@ fn table(tenants: &[MeteredTenant]) -> String {
     text
 }
 
+/// No two rows have the same name, so that no tenant is billed for an earlier one.
 fn csv(tenants: &[MeteredTenant]) -> String {
-    let mut text = format!("{},id,deleted\n", COLUMNS.join(","));
+    let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
     for row in tenants {
-        let line = cells(csv_text(&row.tenant), row).join(",");
-        text += &format!("{line},{},{}\n", row.id, row.deleted);
+        *uses.entry(&row.tenant).or_default() += 1;
+    }
+    let mut text = format!("{}\n", COLUMNS.join(","));
+    for row in tenants {
+        let mut name = row.tenant.clone();
+        if row.deleted && uses[row.tenant.as_str()] > 1 {
+            name += &format!(" (deleted tenant {})", row.id);
+        }
+        text += &cells(csv_text(&name), row).join(",");
+        text.push('\n');
     }
     text
 }
@@ -139,6 +150,19 @@ mod tests {
         ]);
         let guide = include_str!("../../../docs/guides/invoices.md");
         assert!(guide.contains(&text), "{text}");
+    }
+
+    #[test]
+    fn csv_marks_a_deleted_tenant_only_if_its_name_was_reused() {
+        let rows = [("acme", 7, true), ("acme", 9, false), ("zoo", 8, true)];
+        let text = csv(&rows.map(|(name, id, deleted)| MeteredTenant {
+            tenant: name.to_owned(),
+            id,
+            deleted,
+            ..MeteredTenant::default()
+        }));
+        let names = Vec::from_iter(text.lines().filter_map(|line| line.split(',').next()));
+        assert_eq!(names, ["tenant", "acme (deleted tenant 7)", "acme", "zoo"]);
     }
 
     #[test]
