@@ -17,7 +17,7 @@ from .client import ACCESS, SECRET
 from .disk import MIB, execute
 from .lab import Lab
 from .node import Node
-from .test_backups import size_of
+from .test_backups import USAGE_BYTES, size_of
 from .versions import enable_versioning
 
 
@@ -103,7 +103,8 @@ def rewound_objects_are_copied_counted_and_restored_once(lab: Lab, count: int = 
     node.command("bucket", "rewind", "data", "--snapshot", "good", "--yes")
     for destination in vault, fresh:
         counted = node.command("backup", str(destination))["bytes"]
-        assert (counted, size_of(destination, "*.pack")) == (count * size, count * size), (destination, counted, size_of(destination, "*.pack"))
+        sizes = counted, size_of(destination, "*.pack")
+        assert all(0 <= one - count * size <= 2 * USAGE_BYTES for one in sizes), (destination, sizes)
 
     copy = restored(lab, vault, drives=drives)
     assert copy.report("status")["log_live_bytes"] < 1.5 * count * size
