@@ -10,6 +10,7 @@ use std::path::Path;
 use minikv_model::object::byte_size::size;
 use minikv_service::declared::DeclaredState;
 
+use super::file_names::make_place;
 use super::{ExportSummary, all, into_directory};
 use crate::client::CliClient;
 use crate::connection::ConnectionArgs;
@@ -83,9 +84,10 @@ async fn write_all(
     let mut total = ExportSummary::default();
     for bucket in &state.buckets {
         let name = format!("{}:{}", bucket.tenant.0, bucket.name);
-        let folder = dir.join(super::file_names::path(&bucket.name));
-        std::fs::create_dir_all(&folder)
-            .map_err(|cause| Failure::io(format!("cannot create {}", folder.display()), &cause))?;
+        let cannot = |cause| Failure::io(format!("cannot create a directory for {name}"), &cause);
+        // The place of a folder marker is inside its directory.
+        let mut folder = make_place(dir, &format!("{}/", bucket.name)).map_err(cannot)?;
+        folder.pop();
         match all(client, &name, "", Some(&folder), output).await {
             Ok(done) => {
                 total.written += done.written;
