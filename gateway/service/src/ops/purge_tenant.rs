@@ -1,7 +1,7 @@
 //! Deletes a suspended tenant with everything that it owns, in steps of bounded duration.
 //!
 //! ```text
-//!   each bucket: settings, snapshots ── versions, a page at a time ── the bucket
+//!   each bucket: public access, events, snapshots ── versions, a page at a time ── the bucket
 //!   then: keys, users, groups, policies, providers ── the tenant
 //! ```
 //! The server keeps no state between steps. A purge that starts again finds what is left.
@@ -10,7 +10,8 @@
 //! * before each page is deleted, a linearizable read shows that the tenant has the confirmed ID and
 //!   is still suspended;
 //! * no delete bypasses object lock. The tenant's bucket policies are not evaluated, so they cannot
-//!   prevent a purge.
+//!   prevent a purge;
+//! * a purge that stops halfway has given nobody more access.
 //!
 //! Elsewhere: the tenant's identities (`tenancy::identity::departure`).
 
@@ -25,7 +26,9 @@ use minikv_cluster::kv::{BucketSelection, Kv, Tenant};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::account_number;
+use minikv_model::object::bucket_settings::BucketSettings;
 use minikv_model::object::dates;
+use minikv_model::object::public_access::PublicAccessBlock;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -243,14 +246,14 @@ fn purge_for<'a>(
             departing: departing(caller, name, Some(request.account.as_str())),
             step: PurgeStep::default(),
         };
-        let id = confirm(purge.store.kv(), purge.departing).await?.id;
+        let (identities, departing) = (ctx.identities(), purge.departing);
+        let id = identities.deny_reads(departing).await?;
         while let Some(bucket) = purge.next_bucket(id).await? {
             purge.advance(&bucket).await?;
             if clock::now() >= deadline {
                 return Ok(purge.pause());
             }
         }
-        let (identities, departing) = (ctx.identities(), purge.departing);
         if !identities.purge_identities(departing, deadline).await? {
             return Ok(purge.pause());
         }
@@ -343,15 +346,15 @@ impl Purge<'_> {
             uploads = kv.uploads(bucket, request).await?.items;
         }
         confirm(kv, self.departing).await?;
-        if !bucket.settings.is_empty() {
-            // This ends public access, which deletes could open to older versions. It also ends
-            // access logs, replication, and an event for every delete.
-            let clear = |stored: &mut Bucket| {
-                if stored.id == bucket.id {
-                    stored.settings = Bytes::new();
+        if restricted_settings(&bucket.settings).is_some() {
+            let restrict = |stored: &mut Bucket| {
+                if stored.id == bucket.id
+                    && let Some(settings) = restricted_settings(&stored.settings)
+                {
+                    stored.settings = settings;
                 }
             };
-            kv.change_bucket(&bucket.name, clear).await?;
+            kv.change_bucket(&bucket.name, restrict).await?;
         } else if snapshots.schedule.is_some() {
             removed(kv.set_snapshot_schedule(bucket.id, None).await)?;
         } else if let Some(snapshot) = snapshots.snapshots.first() {
@@ -418,6 +421,25 @@ impl Purge<'_> {
         }
         Ok(has_locks)
     }
+}
+
+/// The settings that a bucket has while it is emptied, if they differ. They block public access,
+/// because deleting a version can uncover an older one, and have no rules that send events or write
+/// versions. The rest stays, because a policy can deny access, and the bucket may outlast the purge.
+fn restricted_settings(stored: &[u8]) -> Option<Bytes> {
+    if stored.is_empty() {
+        return None;
+    }
+    // Damaged settings are replaced, so that they cannot prevent a purge.
+    let old = BucketSettings::decode(stored).unwrap_or_default();
+    let new = BucketSettings {
+        public_access_block: Some(PublicAccessBlock::ALL),
+        notifications: Vec::new(),
+        logging: None,
+        lifecycle: None,
+        ..old.clone()
+    };
+    (new != old).then(|| new.encode())
 }
 
 /// Returns whether the version is gone. The core enforces the lock; checking it here saves an entry.

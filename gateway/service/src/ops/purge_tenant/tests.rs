@@ -273,3 +273,41 @@ async fn purge_keeps_and_names_locked_versions_and_deletes_the_rest() {
     assert_eq!((total.done, total.deleted_versions), (false, 1));
     assert_eq!(total.locked, [expected]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bucket_that_outlasts_a_purge_is_private_and_keeps_its_denials() {
+    let world = World::start().await;
+    let (ctx, by) = (&world.ctx, root(&world));
+    let acme = Customer::create(&world, "acme").await;
+    let records = acme.create_bucket("records", true).await;
+    let held = Lock {
+        retention: None,
+        hold: Some(true),
+    };
+    acme.write("records", "k", 1, held).await;
+    let policy = br#"{"Version":"2012-10-17","Statement":[
+        {"Effect":"Allow","Principal":"*","Action":"s3:ListBucket","Resource":"arn:aws:s3:::records"},
+        {"Effect":"Deny","Principal":"*","Action":"s3:ListBucketVersions","Resource":"arn:aws:s3:::records"}]}"#;
+    let stored = ops::put_bucket_policy(ctx, &acme.admin, &records, policy);
+    stored.await.unwrap();
+    let anonymous = Caller::alone(Principal::clone(Principal::nobody()));
+    let allowed = async || {
+        let mut results = Vec::new();
+        for (who, action) in [
+            (&anonymous, Action::ListBucket),
+            (&acme.admin, Action::ListBucket),
+            (&acme.admin, Action::ListBucketVersions),
+        ] {
+            results.push(ops::head_bucket(ctx, who, action, &records).await.is_ok());
+        }
+        results
+    };
+
+    let suspended = ctx.identities().suspend_tenant(by, "acme", true);
+    suspended.await.unwrap();
+    assert_eq!(allowed().await, [true, true, false]);
+    assert!(!acme.purge(false).await.done);
+    assert_eq!(allowed().await, [false, false, false]);
+    ctx.identities().resume_tenant(by, "acme").await.unwrap();
+    assert_eq!(allowed().await, [false, true, false]);
+}

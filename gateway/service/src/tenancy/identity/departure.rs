@@ -13,6 +13,7 @@ use minikv_cluster::kv::{
     KvError, ListWindow, SESSION_ROWS, Tenant,
 };
 use minikv_model::auth::principal::account_number;
+use minikv_model::auth::suspension::Suspension;
 use serde::Deserialize;
 
 use super::change::ChangeError;
@@ -110,6 +111,28 @@ pub(crate) struct IdentityCounts {
 }
 
 impl Identities {
+    /// Makes a read-only suspension a full one, because deleting a version can uncover an older one.
+    pub(crate) async fn deny_reads(
+        &self,
+        departing: Departing<'_>,
+    ) -> Result<TenantId, ChangeError> {
+        self.change(&|view| {
+            let id = settled!(departing.check(view)?).id;
+            let change = match suspensions::read(view, id)? {
+                Some(old) if old.read_only => {
+                    let new = Suspension {
+                        read_only: false,
+                        ..old
+                    };
+                    IdentityChange::Put(suspensions::row_key(id), rows::encode(&new))
+                }
+                _ => IdentityChange::Nothing,
+            };
+            Ok(Ok((change, id)))
+        })
+        .await
+    }
+
     pub(crate) async fn count_identities(&self, of: TenantId) -> Result<IdentityCounts, KvError> {
         let mut counts = [0; KINDS.len()];
         for (at, kind) in KINDS.into_iter().enumerate() {
