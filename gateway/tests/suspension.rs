@@ -117,6 +117,35 @@ fn suspension_applies_to_every_admin_and_key_value_route() {
     }
 }
 
+#[test]
+fn suspension_applies_to_every_call_of_minios_admin_api() {
+    // A row of the table is `("METHOD", "NAME" | "NAME") => …`.
+    let mut calls = Vec::new();
+    for line in include_str!("../s3/src/minio_admin/mod.rs").lines() {
+        if line.trim_start().starts_with("(\"") && line.contains("=>") {
+            let mut quoted = line.split('"').skip(1).step_by(2);
+            let method = quoted.next().unwrap();
+            calls.extend(quoted.map(|name| (method, name)));
+        }
+    }
+    assert!(calls.len() > 30, "the table has changed its form");
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start_node(dir, &[]);
+    let [boss, _] = create_tenants(dir);
+    for (command, may_read, may_write) in STATES {
+        cli(dir, command);
+        for &(method, name) in &calls {
+            let is_allowed = if method == "GET" { may_read } else { may_write };
+            if !is_allowed {
+                let path = format!("/minio/admin/v3/{name}");
+                let response = boss.send(&server.s3, "s3", method, &path, b"");
+                assert_response(&format!("{command}: {name}"), response, false);
+            }
+        }
+    }
+}
+
 /// Sends a request to the S3 port, with one more signed header.
 fn send_with(
     server: &Server,

@@ -89,11 +89,7 @@ impl Gate {
                     .ok_or(error)?,
             },
         };
-        let kind = if parts.method.is_safe() {
-            AccessKind::Read
-        } else {
-            AccessKind::Write
-        };
+        let kind = AccessKind::from(&parts.method);
         let who = self.confirm_for(&who, kind).await?;
         Ok(self.caller(parts, query, who, now))
     }

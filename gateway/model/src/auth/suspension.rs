@@ -13,6 +13,7 @@
 
 use std::fmt;
 
+use http::Method;
 use serde::{Deserialize, Serialize};
 
 use super::action::Action;
@@ -39,6 +40,17 @@ impl From<Action> for AccessKind {
             || name.starts_with("s3:List")
             || name.starts_with("minikv:Read")
         {
+            AccessKind::Read
+        } else {
+            AccessKind::Write
+        }
+    }
+}
+
+/// For the admin APIs.
+impl From<&Method> for AccessKind {
+    fn from(method: &Method) -> AccessKind {
+        if method.is_safe() {
             AccessKind::Read
         } else {
             AccessKind::Write

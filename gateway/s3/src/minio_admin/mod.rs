@@ -295,7 +295,7 @@ async fn done(
     let confirmed = ctx.identities().confirm_with_suspension(key.principal());
     match confirmed.await {
         Ok((who, suspensions)) => suspensions
-            .check(&who, AccessKind::Read)
+            .check(&who, AccessKind::from(&parts.method))
             .map_err(WireError::from)?,
         Err(NotConfirmed::Revoked(_)) => {}
         Err(NotConfirmed::Kv(error)) => return Err(unavailable(error)),
