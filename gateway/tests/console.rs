@@ -729,6 +729,7 @@ fn suspension_applies_to_sign_ins_open_sessions_and_zip_downloads() {
         for page in &pages {
             let form = format!("proof={}&selection={selection}", page.proof);
             answers.push(page.ask("POST", "/console/v1/archives/files", &form));
+            answers.push(page.ask("GET", "/console/v1/public-access/files", ""));
         }
         for answer in answers {
             if may_read {

@@ -99,10 +99,11 @@ fn suspension_applies_to_every_admin_and_key_value_route() {
             let what = format!("{command}: {method} {path}");
             let send = |key: &Key| key.send(&server.http, "minikv", method, &path, body.as_bytes());
             if path.starts_with("/kv/") {
-                for key in [&boss, &guest] {
+                let anonymous = || http(&server.http, method, &path, &[], body.as_bytes());
+                for key in [Some(&boss), Some(&guest), None] {
                     let by_root = root.send(&server.s3, "s3", "PUT", "/files/a", b"v");
                     assert_response(&what, by_root, true);
-                    assert_response(&what, send(key), is_allowed);
+                    assert_response(&what, key.map_or_else(anonymous, send), is_allowed);
                 }
             } else if path.starts_with("/admin/") && !is_allowed {
                 assert_response(&what, send(&boss), false);

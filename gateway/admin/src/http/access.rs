@@ -56,7 +56,7 @@ impl Administrator {
     }
 }
 
-/// Replaces a denial whose reason is the suspension of the bucket's tenant with one that says so.
+/// Replaces a denial whose reason is a suspension with one that says so.
 pub(super) fn naming_suspension(response: Response, caller: &auth::Caller) -> Response {
     match caller.suspension_denial() {
         Some(suspended) if response.status() == StatusCode::FORBIDDEN => refusal(

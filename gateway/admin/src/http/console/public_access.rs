@@ -11,6 +11,7 @@ use minikv_service::tenancy::bucket::BucketRef;
 use serde::Deserialize;
 
 use super::session;
+use crate::http::access::naming_suspension;
 use crate::http::paging::{JsonPage, PagedList, RequestedPage};
 use crate::http::wire::{Json, Path};
 use crate::http::{HttpState, quotas};
@@ -60,7 +61,7 @@ pub async fn explain(
     let (bucket, draft) = (BucketRef::named(bucket), draft.policy.as_deref());
     match ops::explain_public_access(&state.operations, &caller, &bucket, draft).await {
         Ok(details) => Json(details).into_response(),
-        Err(error) => quotas::refused(&error),
+        Err(error) => naming_suspension(quotas::refused(&error), &caller),
     }
 }
 
@@ -75,6 +76,6 @@ pub async fn of_bucket(
     };
     match ops::public_access(&state.operations, &caller, &BucketRef::named(bucket)).await {
         Ok(access) => Json(access).into_response(),
-        Err(error) => quotas::refused(&error),
+        Err(error) => naming_suspension(quotas::refused(&error), &caller),
     }
 }
