@@ -134,10 +134,12 @@ impl Identities {
         tenant: TenantId,
         revision: u64,
     ) -> Result<Option<Suspension>, KvError> {
+        if !can_be_suspended(tenant) {
+            return Ok(None);
+        }
         let cached = self.suspensions.read().get(tenant, revision);
         match cached {
             Some(known) => Ok(known),
-            None if !can_be_suspended(tenant) => Ok(None),
             // Boxed, so that the future of the usual case stays small.
             None => Box::pin(self.read_suspension(tenant)).await,
         }
