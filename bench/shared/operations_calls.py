@@ -203,6 +203,16 @@ def tenants(call: Store) -> None:
 
 
 @scenario
+def departure(call: Store) -> None:
+    call("", "POST tenants", {"name": "leaving"})
+    call("suspendTenant", "PUT tenants/leaving/suspension", {"read_only": True})
+    call("resumeTenant", "DELETE tenants/leaving/suspension")
+    call("", "PUT tenants/leaving/suspension", {"read_only": False})
+    account = json.loads(call("purgePlan", "GET tenants/leaving/purge").body)["account"]
+    call("purgeTenant", "POST tenants/leaving/purge", {"account": account})
+
+
+@scenario
 def identities(call: Store) -> None:
     call("putPolicy", "PUT policies/new", POLICY)
     call("policy", "GET policies/new")
