@@ -11,7 +11,7 @@
 //!   is still suspended;
 //! * no delete bypasses object lock. The tenant's bucket policies are not evaluated, so they cannot
 //!   prevent a purge;
-//! * a purge that stops halfway has given nobody more access.
+//! * a bucket keeps its policy and ACLs until it is deleted, unless its settings are damaged.
 //!
 //! Elsewhere: the tenant's identities (`tenancy::identity::departure`).
 
