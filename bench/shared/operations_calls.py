@@ -196,6 +196,7 @@ def tenants(call: Store) -> None:
     call("setRateLimits", "PUT rate-limits/new?requests_per_second=100")
     for kind, name in ("tenant", "new"), ("bucket", "settings"):
         call(f"setQuota of a {kind}", f"PUT quotas/{kind}s/{name}?objects=100")
+        call(f"changeQuota of a {kind}", f"PATCH quotas/{kind}s/{name}?objects=200")
         call(f"quota of a {kind}", f"GET quotas/{kind}s/{name}")
         call(f"unsetQuota of a {kind}", f"DELETE quotas/{kind}s/{name}")
         call(f"usageHistory of a {kind}", f"GET usage/history?{kind}={name}")
