@@ -57,7 +57,7 @@ await test("the month's usage is plotted and saved as CSV, and the tenant sees o
   await page.getByRole("img", { name: "Transferred: maximum 1000 B" }).waitFor();
   await checkScreen("monthly-usage");
   const [header, line] = readFileSync(await downloaded(() => press("Download CSV")), "utf8").split("\r\n").map((text) => text.replaceAll('"', "").split(","));
-  assert.deepEqual(header, ["tenant", "gb_months", "bytes_in", "bytes_out", "reads", "writes", "id", "deleted"]);
+  assert.deepEqual(header, ["tenant", "gb_months", "bytes_in", "bytes_out", "reads", "writes"]);
   assert.deepEqual([line[0], line[2]], [`'${TENANT}`, "1000"]);
   await reopen("usage?show=month");
   await sees("1000 B", boss.getByRole("region", { name: "Totals" }));

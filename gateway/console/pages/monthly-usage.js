@@ -15,7 +15,7 @@ import { Empty, LoadStatus, Tag, Warning, useLoad } from "../lib/ui.js";
 
 const KEPT_MONTHS = 25;
 /** Those of `minikv usage --csv`. */
-const COLUMNS = /** @type {const} */ (["tenant", "gb_months", "bytes_in", "bytes_out", "reads", "writes", "id", "deleted"]);
+const COLUMNS = /** @type {const} */ (["tenant", "gb_months", "bytes_in", "bytes_out", "reads", "writes"]);
 const monthName = new Intl.DateTimeFormat("en", { month: "long", year: "numeric", timeZone: "UTC" });
 const fraction = new Intl.NumberFormat("en", { maximumFractionDigits: 9 });
 
@@ -27,9 +27,16 @@ function monthStart(date, later) {
   return new Date(Date.UTC(date.getUTCFullYear(), date.getUTCMonth() + later));
 }
 
-/** Formulas, numbers and most dates begin with something other than a letter. An apostrophe keeps them text. @param {TenantMonth} one */
-function csvRow(one) {
-  const cells = { ...one, tenant: one.tenant.replace(/^(?![a-z])/i, "'"), gb_months: one.gb_months.toFixed(9) };
+/**
+ * Formulas, numbers and most dates begin with something other than a letter. An apostrophe keeps them text.
+ * No two rows have the same name, so that no tenant is billed for an earlier one.
+ * @param {TenantMonth} one
+ * @param {TenantMonth[]} all
+ */
+function csvRow(one, all) {
+  const isReused = one.deleted && all.some((other) => other !== one && other.tenant === one.tenant);
+  const name = isReused ? `${one.tenant} (deleted tenant ${one.id})` : one.tenant;
+  const cells = { ...one, tenant: name.replace(/^(?![a-z])/i, "'"), gb_months: one.gb_months.toFixed(9) };
   return csvLine(COLUMNS.map((column) => String(cells[column])));
 }
 
@@ -55,7 +62,7 @@ export function MonthlyUsage({ query }) {
   /** @type {TenantMonth[]} */
   const tenants = loaded.data?.tenants ?? [];
   const to = (/** @type {Record<string, string>} */ change) => link("usage", "", { ...query, ...change });
-  const download = () => saveFile(`usage-${loaded.data.month}.csv`, [csvLine([...COLUMNS]), ...tenants.map(csvRow)]);
+  const download = () => saveFile(`usage-${loaded.data.month}.csv`, [csvLine([...COLUMNS]), ...tenants.map((one) => csvRow(one, tenants))]);
   const row = (/** @type {TenantMonth} */ one) =>
     html`<tr key=${one.id}>
       <th scope="row">${tenants.length > 1 && !tenant ? html`<a href=${to({ tenant: one.tenant })}>${one.tenant}</a>` : one.tenant} ${one.deleted && html`<${Tag} text="Deleted" />`}</th>
