@@ -108,8 +108,10 @@ fn suspension_applies_to_every_admin_and_key_value_route() {
             } else if path.starts_with("/admin/") && !is_allowed {
                 assert_response(&what, send(&boss), false);
             } else if path.starts_with("/admin/") && is_read {
-                let (_, body) = send(&boss);
-                assert!(!body.contains("AccountProblem"), "{what}: {body}");
+                // A successful audit search returns the records of earlier denials.
+                let (status, body) = send(&boss);
+                let is_denied = status >= 400 && body.contains("AccountProblem");
+                assert!(!is_denied, "{what}: {body}");
             }
         }
         let user = br#"{"name":"ann"}"#;
@@ -309,6 +311,13 @@ fn tenant_is_exported_and_purged_without_touching_another_with_the_same_bucket_n
     let again = cli(dir, "tenant export cora out");
     assert!(again.contains("0 written (0 B), 1 already"), "{again}");
     rejected(dir, "tenant export cola out", "there is no tenant cola");
+    rejected(dir, "tenant export acme out", "export of another tenant");
+    assert_eq!(read("_state.toml"), state);
+    assert!(!dir.join("out/files/a").exists() && !dir.join("out/_state.1.toml").exists());
+    cli(dir, "quota set cora --objects 123456");
+    cli(dir, "tenant export cora out");
+    assert_eq!(read("_state.1.toml"), state);
+    assert!(read("_state.toml").contains("123456"));
 
     for shown in ["empty, files", "object versions  2", "nothing was deleted"] {
         rejected(dir, "tenant delete cora --purge", shown);

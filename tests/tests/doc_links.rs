@@ -152,7 +152,8 @@ fn source_paths_are_found_in_prose() {
     );
 }
 
-const OTHER_PRODUCTS_SCRIPTS: [&str; 1] = ["kcadm.sh"];
+/// Scripts of other products, and files that the reader creates.
+const FOREIGN_FILES: [&str; 2] = ["kcadm.sh", "test_uploads.py"];
 
 /// A page may omit the leading directories of a source file, and its `src/`.
 #[test]
@@ -173,7 +174,7 @@ fn every_source_path_in_the_manual_exists() {
     let mut missing = Vec::new();
     for page in pages() {
         for path in source_paths(&fs::read_to_string(&page).unwrap()) {
-            if OTHER_PRODUCTS_SCRIPTS.contains(&path.as_str()) {
+            if FOREIGN_FILES.contains(&path.as_str()) {
                 continue;
             }
             if !root.join(&path).exists() && !sources.iter().any(|file| file.ends_with(&path)) {

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::http::identity::TenantRequest;
 use minikv_admin::http::tenants::{SuspensionRequest, TenantList};
+use minikv_service::tenancy::identity::list::ListedTenant;
 use serde_json::Value;
 
 use super::client::ClientCall;
@@ -106,6 +107,11 @@ pub fn call(method: Method, tenant: &str, resource: &str) -> ClientCall {
         .part(resource)
 }
 
+pub async fn list(target: &ConnectionArgs) -> Result<Vec<ListedTenant>, Failure> {
+    let TenantList { tenants } = read_list(target, ClientCall::new(Method::GET).path(PATH)).await?;
+    Ok(tenants)
+}
+
 pub async fn run(args: TenantArgs, output: Output) -> Result<(), Failure> {
     match args.what {
         TenantCommand::Create {
@@ -119,8 +125,7 @@ pub async fn run(args: TenantArgs, output: Output) -> Result<(), Failure> {
             output.answer(|| format!("created tenant {}", request.name), || done)
         }
         TenantCommand::Ls { target } => {
-            let TenantList { tenants } =
-                read_list(&target, ClientCall::new(Method::GET).path(PATH)).await?;
+            let tenants = list(&target).await?;
             let header = ["tenant", "account", "users", "created", "state"];
             print(output, header, &tenants, |tenant| {
                 let state = match &tenant.suspension {

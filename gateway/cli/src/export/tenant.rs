@@ -2,13 +2,16 @@
 //!
 //! Always true:
 //! * the export has no secrets, and nothing of another tenant;
+//! * a repeated export keeps the earlier state, because a purge may have deleted most of it since;
 //! * a bucket that cannot be read is reported, and the export continues.
 
-use std::io::Write;
+use std::fs;
+use std::io::{ErrorKind, Write};
 use std::path::Path;
 
 use minikv_model::object::byte_size::size;
 use minikv_service::declared::DeclaredState;
+use minikv_service::tenancy::identity::list::TenantLine;
 
 use super::file_names::make_place;
 use super::{ExportSummary, all, into_directory};
@@ -17,7 +20,7 @@ use crate::connection::ConnectionArgs;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::partial_file::PartialFile;
-use crate::{apply, drive_list};
+use crate::{apply, drive_list, tenant};
 
 /// No bucket can have this name.
 const STATE_FILE: &str = "_state.toml";
@@ -65,22 +68,60 @@ fn left_out(state: &DeclaredState, shared_policies: &[String]) -> Vec<String> {
     lines
 }
 
-fn write_state(state: &DeclaredState, path: &Path) -> Result<(), Failure> {
-    let text = toml::to_string(state)
-        .map_err(|error| Failure::new(Exit::Failure, format!("cannot write TOML: {error}")))?;
+fn write_file(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let cannot = |cause| Failure::io(format!("cannot write {}", path.display()), &cause);
     let mut partial = PartialFile::create(path).map_err(cannot)?;
-    partial.file.write_all(text.as_bytes()).map_err(cannot)?;
+    partial.file.write_all(bytes).map_err(cannot)?;
     partial.finish(path).map_err(cannot)
+}
+
+/// Fails if `dir` holds another tenant's export.
+fn write_state(
+    owner: &TenantLine,
+    state: &DeclaredState,
+    dir: &Path,
+    output: Output,
+) -> Result<(), Failure> {
+    let toml = toml::to_string(state)
+        .map_err(|error| Failure::new(Exit::Failure, format!("cannot write TOML: {error}")))?;
+    let heading = format!("# Tenant {}, account {}", owner.name, owner.account);
+    let (path, text) = (dir.join(STATE_FILE), format!("{heading}\n{toml}"));
+    let earlier = match fs::read(&path) {
+        Ok(earlier) if earlier == text.as_bytes() => return Ok(()),
+        Ok(earlier) => earlier,
+        Err(cause) if cause.kind() == ErrorKind::NotFound => {
+            return write_file(&path, text.as_bytes());
+        }
+        Err(cause) => {
+            return Err(Failure::io(
+                format!("cannot read {}", path.display()),
+                &cause,
+            ));
+        }
+    };
+    if !String::from_utf8_lossy(&earlier).contains(&heading) {
+        let what = format!("{} holds the export of another tenant", dir.display());
+        return Err(Failure::new(Exit::Precondition, what).fix("export into a new directory"));
+    }
+    let mut names = (1_u64..).map(|number| dir.join(format!("_state.{number}.toml")));
+    let kept = names.find(|name| !name.exists());
+    let kept = kept.expect("a directory has fewer than 2^64 files");
+    write_file(&kept, &earlier)?;
+    output.warning(&format!(
+        "the tenant's state has changed since the last export; the earlier one is in {}",
+        kept.display()
+    ));
+    write_file(&path, text.as_bytes())
 }
 
 async fn write_all(
     client: &CliClient,
+    owner: &TenantLine,
     state: &DeclaredState,
     dir: &Path,
     output: Output,
 ) -> Result<ExportSummary, Failure> {
-    write_state(state, &dir.join(STATE_FILE))?;
+    write_state(owner, state, dir, output)?;
     let mut total = ExportSummary::default();
     for bucket in &state.buckets {
         let name = format!("{}:{}", bucket.tenant.0, bucket.name);
@@ -116,12 +157,20 @@ pub async fn run(
     let connection = target.connection()?;
     let mut state = apply::export(&CliClient::admin(connection.clone())?).await?;
     let shared_policies = keep_only(&mut state, tenant);
-    if state.tenants.is_empty() {
+    let tenants = tenant::list(target).await?;
+    let owner = tenants.iter().find(|one| one.line.name == tenant);
+    let Some(owner) = owner.filter(|_| !state.tenants.is_empty()) else {
         let what = format!("there is no tenant {tenant}");
         return Err(Failure::new(Exit::NotFound, what).fix("minikv tenant ls"));
+    };
+    if owner.suspension.is_none() {
+        output.warning(&format!(
+            "tenant {tenant} is not suspended, so the export may miss changes that its clients make"
+        ));
     }
     let client = CliClient::new(connection)?;
-    let done = into_directory(Some(&dir), write_all(&client, &state, &dir, output)).await?;
+    let writing = write_all(&client, &owner.line, &state, &dir, output);
+    let done = into_directory(Some(&dir), writing).await?;
     let left_out = left_out(&state, &shared_policies);
     let text = format!(
         "tenant {tenant} -> {}: {} written ({}), {} already present\nnot exported:\n  {}",

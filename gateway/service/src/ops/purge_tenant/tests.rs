@@ -163,7 +163,7 @@ async fn purge_that_restarts_after_every_step_deletes_all_of_one_tenant() {
     let enabled = ops::put_bucket_versioning(ctx, &acme.admin, &history, Versioning::Enabled);
     enabled.await.unwrap();
     acme.write("history", "k", 2, unlocked).await;
-    let snapshot = bucket_snapshots::create(ctx, &acme.admin, &history, Some("monday"));
+    let snapshot = bucket_snapshots::create(ctx, &world.who, &history, Some("monday"));
     snapshot.await.unwrap();
     acme.write("history", "k", 2, unlocked).await;
     let marker = ops::DeleteObject {
