@@ -16,7 +16,6 @@ stop() { kill "$server"; wait "$server"; server=; }
 restores() { # [BACKUP-FILE]
   "$bin" restore "$dir/vault" --data-dir "$dir/restored" >/dev/null
   start "$dir/restored"
-  python3 "$here/check_data.py" "$s3" fixtureaccess01 fixturesecret0000001 "$here/data-2fc261c.json"
   for bucket in $("$bin" bucket ls --json --data-dir "$dir/restored" | python3 -c 'import json, sys; print(*(json.loads(line)["name"] for line in sys.stdin))'); do
     # Both fail for an SSE-C object, and write the others.
     served=0 read=0
@@ -26,6 +25,8 @@ restores() { # [BACKUP-FILE]
     diff -r "$dir/served" "$dir/read"
     rm -r "$dir/served" "$dir/read"
   done
+  # After the exports, because it completes the open upload.
+  python3 "$here/check_data.py" "$s3" fixtureaccess01 fixturesecret0000001 "$here/data-2fc261c.json"
   if [[ ${1:-} != */backup-1.tar.zst ]]; then
     for key in {1..40}; do [ "$("$bin" get "batch/$key" --data-dir "$dir/restored")" = "value $key" ]; done
   fi
