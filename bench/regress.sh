@@ -85,9 +85,10 @@ one() { # NAME COUNT COMMAND...: the minimum of four runs, since background work
   echo "$name $least"
 }
 
-# Creates the tenants, and selects the key of a user in the last one.
-become_tenant() { # BINARY
-  local last=tenant-$REGRESS_TENANTS first number
+# Creates the tenants, and selects the key of a user in the last one. Under valgrind, this would take minutes.
+create_tenants() { # BINARY
+  local last=tenant-$REGRESS_TENANTS first number wrapper=()
+  start "$1"
   for first in $(seq 1 500 "$REGRESS_TENANTS"); do
     for number in $(seq "$first" $((first + 499 < REGRESS_TENANTS ? first + 499 : REGRESS_TENANTS))); do
       printf '[[tenants]]\nname = "tenant-%s"\n' "$number"
@@ -96,11 +97,16 @@ become_tenant() { # BINARY
   done
   "$1" user create app --tenant "$last" --policy readwrite --data-dir "$dir/store" >/dev/null
   IFS=: read -r access secret < <("$1" access-key create --user app --tenant "$last" --json --data-dir "$dir/store" | key_pair)
+  stop_server
 }
 
 count() { # BINARY: prints one line per operation, with its instruction count
-  start "$1"
-  [ -z "${REGRESS_TENANTS:-}" ] || become_tenant "$1"
+  if [ -z "${REGRESS_TENANTS:-}" ]; then
+    start "$1"
+  else
+    create_tenants "$1"
+    MINIKV_STORE_SEGMENT_MIB=8 launch node
+  fi
   for round in 1 2 3 4; do load --create-bucket --op put --count 300 --prefix "$round/" >/dev/null; done
   one HEAD 300 s3 --op stat --no-preload --objects 300
   one GET 300 s3 --op get --no-preload --objects 300
