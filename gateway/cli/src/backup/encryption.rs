@@ -17,7 +17,7 @@ use minikv_model::config::Environment;
 use minikv_model::object::encryption::backup::{
     CheckedBytes, WHOLE_FILE, plain_len, stored_len, stored_range,
 };
-use tokio::sync::Mutex;
+use parking_lot::Mutex;
 
 use super::bucket::{BackupBucket, BackupBucketArgs};
 use super::destination::{BackupStorage, Files, damaged};
@@ -32,6 +32,9 @@ pub struct BackupDestination {
     storage: BackupStorage,
     password: Option<BackupPassword>,
     state: Mutex<KeyState>,
+    /// Held only while the password is checked. A read must not wait for it afterwards: a page that is
+    /// read ahead is not polled for a while, and could hold it meanwhile.
+    unlocking: tokio::sync::Mutex<()>,
 }
 
 enum KeyState {
@@ -70,6 +73,7 @@ impl BackupDestination {
             storage: BackupStorage::find(text, args, environment)?,
             password: BackupPassword::find(args.password_file.as_deref(), environment)?,
             state: Mutex::new(KeyState::Unchecked),
+            unlocking: tokio::sync::Mutex::new(()),
         })
     }
 
@@ -104,18 +108,26 @@ impl BackupDestination {
 
     /// Checks the password on first use.
     async fn key(&self) -> Result<Option<Arc<UnlockedKey>>, Failure> {
-        let mut state = self.state.lock().await;
-        if matches!(*state, KeyState::Unchecked) {
-            let unlocking = key_files::unlock(&self.storage, self.password.as_ref());
-            *state = match Box::pin(unlocking).await? {
-                Some(key) => KeyState::Unlocked(Arc::new(key)),
-                None => KeyState::Absent,
-            };
+        if let Some(key) = self.checked_key() {
+            return Ok(key);
         }
-        Ok(match &*state {
-            KeyState::Unlocked(key) => Some(Arc::clone(key)),
-            KeyState::Unchecked | KeyState::Absent => None,
-        })
+        let _unlocking = self.unlocking.lock().await;
+        if let Some(key) = self.checked_key() {
+            return Ok(key);
+        }
+        let unlocked = Box::pin(key_files::unlock(&self.storage, self.password.as_ref())).await?;
+        let key = unlocked.map(Arc::new);
+        *self.state.lock() = key.clone().map_or(KeyState::Absent, KeyState::Unlocked);
+        Ok(key)
+    }
+
+    /// `None` until the password has been checked.
+    fn checked_key(&self) -> Option<Option<Arc<UnlockedKey>>> {
+        match &*self.state.lock() {
+            KeyState::Unchecked => None,
+            KeyState::Absent => Some(None),
+            KeyState::Unlocked(key) => Some(Some(Arc::clone(key))),
+        }
     }
 
     /// Like `key`, but returns `None` only if there is no password.
@@ -135,7 +147,7 @@ impl BackupDestination {
     /// Reads the key again before each backup, because a schedule outlasts a swapped disk or a changed
     /// password. Also repairs its copies.
     pub async fn prepare(&self, output: Output) -> Result<(), Failure> {
-        *self.state.lock().await = KeyState::Unchecked;
+        *self.state.lock() = KeyState::Unchecked;
         match self.key().await? {
             Some(key) => Box::pin(key.repair(&self.storage, output)).await,
             None => Ok(()),
@@ -167,7 +179,7 @@ impl BackupDestination {
             && !has_key
         {
             let key = Box::pin(UnlockedKey::create(&self.storage, password.current()?)).await?;
-            *self.state.lock().await = KeyState::Unlocked(Arc::new(key));
+            *self.state.lock() = KeyState::Unlocked(Arc::new(key));
         }
         Ok(())
     }
@@ -221,5 +233,26 @@ impl BackupDestination {
         let plain =
             |(name, len): (String, u64)| Some((name.split_once('/')?.1.to_owned(), plain_len(len)));
         Ok(files.into_iter().filter_map(plain).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    /// Tokio makes a task yield after about a hundred locks, even if it has just acquired one.
+    #[tokio::test]
+    async fn reads_never_wait_for_each_other_once_the_password_is_checked() {
+        let place = BackupDestination {
+            storage: BackupStorage::Dir("unused".into()),
+            password: None,
+            state: Mutex::new(KeyState::Absent),
+            unlocking: tokio::sync::Mutex::new(()),
+        };
+        for _ in 0..1000 {
+            assert!(matches!(place.key().now_or_never(), Some(Ok(None))));
+        }
     }
 }
