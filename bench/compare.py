@@ -48,6 +48,7 @@ CELLS = {
     "delete": Cell("DELETE, ms", PER_OPERATION, "--op delete --size 1KiB --concurrency 64 --objects 10000 --count 10000", True),
     "list": Cell("LIST 1000, ms", PER_OPERATION, "--op list --size 1KiB --concurrency 16 --objects 5000", True),
     "upload": Cell("PUT 1 MiB, s/GB", PER_GB, "--op put --size 1MiB --concurrency 16"),
+    "signed": Cell("signed PUT 1 MiB, s/GB", PER_GB, "--op put --size 1MiB --concurrency 16 --payload signed"),
     "download": Cell("GET 1 MiB, s/GB", PER_GB, "--op get --size 1MiB --concurrency 16 --objects 200"),
     "single": Cell("one PUT of 1 GiB, s/GB", PER_GB, "--op put --size 1GiB --concurrency 1 --count 1"),
 }

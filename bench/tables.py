@@ -66,6 +66,7 @@ SECTIONS: dict[str, Callable[[], None]] = {
     "operations": operations,
     "large-objects": partial(run, "drives", *peer_options("minio"), "--gib=4", "writes"),
     "small-objects": partial(run, "drives", *peer_options("minio"), "--gib=1", "cpu"),
+    "transfers": partial(run, "transfers", *peer_options("minio")),
     "cluster": partial(run, "cluster", *peer_options("minio", "garage"), "--settle=15", "3"),
     "keys": partial(run, "keys", f"minikv={MINIKV}", *(option.removeprefix("--") for option in peer_options("etcd"))),
     "listings": partial(run, "listings", MINIKV, *peer_options("minio"), "--keys=10000000"),
