@@ -2,6 +2,7 @@
 
 use minikv::object::checksum::Algorithm;
 
+use crate::wire::encryption::{Kind, copying, expect, store, writing};
 use crate::wire::world::{World, checksum, md5_hex, noise};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -229,5 +230,79 @@ async fn copy_does_not_inherit_the_replica_tag() {
     assert_eq!(copy.send().await.status, 200);
     let tags = world.get("/bucket/copy?tagging").send().await.text();
     assert!(tags.contains("team") && !tags.contains("replica"), "{tags}");
+    world.stop().await;
+}
+
+/// An ETag that is no MD5 of the test data.
+const PLANTED_ETAG: &str = "0123456789abcdef0123456789abcdef";
+const ALGORITHM: &str = "x-amz-checksum-algorithm";
+
+/// A different encryption or checksum makes a copy rewrite its data, even in its source's shard.
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_keeps_the_etag_of_a_single_part_without_computing_it() {
+    let world = World::with_bucket().await;
+    let body = noise(1_300_000);
+    world.store("/bucket/key", body.clone()).await;
+    world.tamper("key", body.clone(), PLANTED_ETAG).await;
+    for (kind, algorithm, etag) in [
+        (Kind::S3, Algorithm::Crc64Nvme, PLANTED_ETAG.to_owned()),
+        (Kind::Plain, Algorithm::Sha256, PLANTED_ETAG.to_owned()),
+        // As a checksum, the MD5 is computed.
+        (Kind::Plain, Algorithm::Md5, md5_hex(&body)),
+    ] {
+        let copy = copying(world.put("/bucket/copy"), "/bucket/key", Kind::Plain);
+        let copy = writing(copy, kind).with(ALGORITHM, algorithm.name());
+        let copy = copy.send().await;
+        assert_eq!(copy.one("ETag"), format!("\"{etag}\""), "{}", copy.text());
+        let element = format!("Checksum{}", algorithm.name());
+        assert_eq!(copy.one(&element), checksum(algorithm, &body));
+        expect(&world, "/bucket/copy", &body, kind).await;
+    }
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_has_the_md5_as_its_etag_even_if_its_source_does_not() {
+    let world = World::with_bucket().await;
+    let body = noise(200_000);
+    store(&world, "/bucket/kms", &body, Kind::Kms("")).await;
+    store(&world, "/bucket/customer", &body, Kind::Customer(1)).await;
+    let history = format!("etag={PLANTED_ETAG}&id=null&time=1600000000123");
+    let import = world.put("/bucket/imported").body(body.clone());
+    let imported = import.with("x-amz-minikv-import", history).send().await;
+    assert_eq!(imported.header("etag"), format!("\"{PLANTED_ETAG}\""));
+    for (source, kind) in [
+        ("/bucket/kms", Kind::Kms("")),
+        ("/bucket/customer", Kind::Customer(1)),
+        ("/bucket/imported", Kind::Plain),
+    ] {
+        let copy = copying(world.put("/bucket/copy"), source, kind);
+        let etag = writing(copy, Kind::S3).send().await.one("ETag");
+        assert_eq!(etag, format!("\"{}\"", md5_hex(&body)), "{source}");
+    }
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn source_that_does_not_match_its_checksum_is_not_copied() {
+    let world = World::with_bucket().await;
+    for len in [5, 1_300_000] {
+        for recorded in [Algorithm::Crc32, Algorithm::Sha256, Algorithm::Md5] {
+            let body = noise(len);
+            let put = world.put("/bucket/key").body(body.clone());
+            let put = put.with(recorded.header(), checksum(recorded, &body));
+            assert_eq!(put.send().await.status, 200);
+            let mut corrupt = body.to_vec();
+            corrupt[len - 1] ^= 1;
+            world.tamper("key", corrupt.into(), &md5_hex(&body)).await;
+            let copy = || copying(world.put("/bucket/copy"), "/bucket/key", Kind::Plain);
+            for copy in [writing(copy(), Kind::S3), copy().with(ALGORITHM, "CRC32C")] {
+                let reply = copy.send().await;
+                reply.refused(500, "InternalError");
+                assert_eq!(reply.one("Damaged"), "bucket/key");
+                world.expect_absent("/bucket/copy").await;
+            }
+        }
+    }
     world.stop().await;
 }

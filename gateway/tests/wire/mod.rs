@@ -27,6 +27,7 @@ mod key_ring;
 mod lifecycle;
 mod listings;
 mod locks;
+mod long_copies;
 mod minio;
 mod multipart;
 mod objects;

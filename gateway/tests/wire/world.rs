@@ -11,11 +11,13 @@ use minikv::ops::OpContext;
 use minikv::s3::service::{S3Options, S3Service};
 use minikv::serve::keyring::new_key;
 use minikv::store::lifecycle::LifecycleEvaluator;
-use minikv::store::{Credentials, GatewayStore};
+use minikv::store::{Conditions, Credentials, GatewayStore, NewContent, VersionSelector};
 use minikv_core::env::Env;
+use minikv_core::env::sim::SimDisk;
 use minikv_core::ids::TenantId;
 use minikv_core::kv::lifecycle::LifecycleCounts;
 use minikv_core::node::{Limits, Node, NodeOptions};
+use minikv_tests::Poller;
 
 use crate::process::five_nodes;
 pub use crate::wire::client::*;
@@ -23,6 +25,13 @@ use crate::wire::cluster::GatewayCluster;
 
 pub const ACCESS_KEY: &str = "AKTEST";
 pub const SECRET_KEY: &str = "secret/of+the=test";
+
+fn root() -> Credentials {
+    Credentials {
+        access_key: ACCESS_KEY.to_owned(),
+        secret_key: SECRET_KEY.to_owned(),
+    }
+}
 
 /// A node with an S3 port.
 pub struct World {
@@ -71,17 +80,13 @@ impl World {
             ..options
         };
         let dir = tempfile::tempdir().unwrap();
-        let root = Credentials {
-            access_key: ACCESS_KEY.to_owned(),
-            secret_key: SECRET_KEY.to_owned(),
-        };
         // Small segments, because many worlds run at once and each allocates its segments in advance.
         let limits = Limits {
             segment_bytes: Some(8 << 20),
             ..Limits::default()
         };
         let options = NodeOptions {
-            root: Some(root.clone()),
+            root: Some(root()),
             limits,
             lifecycle: Some(Arc::new(LifecycleEvaluator::new(day))),
             ..NodeOptions::new(dir.path())
@@ -92,18 +97,53 @@ impl World {
         } else {
             (None, Node::start(Env::real(), options).await.unwrap())
         };
+        World {
+            cluster,
+            ..World::serving(node, dir, region, &s3_options)
+        }
+    }
+
+    /// Starts in a simulation, and creates the bucket `bucket`. The node waits for its disk, however slow that is.
+    pub async fn on_simulated_disk(disk: &SimDisk) -> World {
+        disk.plant_dir("/").unwrap();
+        let limits = Limits {
+            segment_bytes: Some(512 << 10),
+            stall_timeout: Duration::from_secs(3600),
+            ..Limits::default()
+        };
+        let options = NodeOptions {
+            root: Some(root()),
+            limits,
+            ..NodeOptions::new("/data")
+        };
+        let node = Node::start(disk.env(), options).await.unwrap();
+        Poller::within_secs(60)
+            .until("the node is ready", || node.ready().is_ok())
+            .await;
+        let unused = tempfile::tempdir().unwrap();
+        let world = World::serving(node, unused, None, &S3Options::default());
+        assert_eq!(world.put("/bucket").send().await.status, 200);
+        world
+    }
+
+    fn serving(
+        node: Arc<Node>,
+        dir: tempfile::TempDir,
+        region: Option<&str>,
+        options: &S3Options,
+    ) -> World {
         let mut ring = KeyRing::new("main", new_key()).unwrap();
         ring.add("payroll", new_key()).unwrap();
-        let ctx = OpContext::new(GatewayStore::local(node.kv()), &root, ring).in_region(region);
+        let ctx = OpContext::new(GatewayStore::local(node.kv()), &root(), ring).in_region(region);
         let keys = ctx.keys().clone();
-        let service = S3Service::new(ctx.clone(), &s3_options);
+        let service = S3Service::new(ctx.clone(), options);
         World {
             service,
             keys,
             ops: ctx,
             node,
             dir,
-            cluster,
+            cluster: None,
         }
     }
 
@@ -184,6 +224,24 @@ impl World {
         let reply = self.put(uri).body(body).send().await;
         assert_eq!(reply.status, 200, "{uri}: {}", reply.text());
         reply
+    }
+
+    /// Replaces the stored bytes and the ETag of an object in `bucket`, and keeps its recorded checksum.
+    pub async fn tamper(&self, key: &'static str, content: Bytes, etag: &str) {
+        let (kv, key, any) = (self.node.kv(), Bytes::from(key), Conditions::default());
+        let bucket = kv.bucket("bucket").await.unwrap().unwrap();
+        let version = kv.head(&bucket, &key, &VersionSelector::Current).await;
+        let mut new = version.unwrap().unwrap().new;
+        new.etag = etag.to_owned();
+        let content = if content.len() <= kv.inline_limit() {
+            NewContent::Inline(content)
+        } else {
+            let stage = kv.open_stage(&bucket, key.clone(), Some(new.size), &any);
+            let mut stage = stage.await.unwrap();
+            stage.write(content).await.unwrap();
+            NewContent::Staged(stage.finish().await.unwrap())
+        };
+        kv.put(&bucket, key, new, content, any).await.unwrap();
     }
 
     /// Asserts that there is no object.
