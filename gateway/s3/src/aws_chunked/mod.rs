@@ -19,7 +19,7 @@
 use bytes::{Buf, Bytes};
 use minikv_model::auth::signature_v4::ChunkSigner;
 use minikv_service::store::payload::PayloadError;
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 /// The maximum length of a chunk header or trailer line.
 const MAX_LINE: usize = 1 << 10;
@@ -36,8 +36,8 @@ pub struct Decoder {
     left: u64,
     state: State,
     line: Vec<u8>,
-    /// Hash of the current chunk.
-    hash: Sha256,
+    /// Hash of the current chunk. Boxed, to keep the future of every request small.
+    hash: Box<Context>,
     claimed: String,
     trailer: Vec<(String, String)>,
     trailer_bytes: usize,
@@ -64,7 +64,7 @@ impl Decoder {
             left: declared,
             state: State::Header,
             line: Vec::new(),
-            hash: Sha256::new(),
+            hash: Box::new(Context::new(&SHA256)),
             claimed: String::new(),
             trailer: Vec::new(),
             trailer_bytes: 0,
@@ -215,12 +215,13 @@ impl Decoder {
     }
 
     fn check_chunk(&mut self) -> Result<(), PayloadError> {
-        let hash = std::mem::take(&mut self.hash);
         let Some(signer) = &mut self.signer else {
             return Ok(());
         };
-        let good = signer.chunk(&hash.finalize().into()).matches(&self.claimed);
-        if good {
+        let context = std::mem::replace(&mut *self.hash, Context::new(&SHA256));
+        let mut hash = [0; 32];
+        hash.copy_from_slice(context.finish().as_ref());
+        if signer.chunk(&hash).matches(&self.claimed) {
             Ok(())
         } else {
             Err(PayloadError::ChunkSignature)

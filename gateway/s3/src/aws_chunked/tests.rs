@@ -3,6 +3,8 @@ use http::{HeaderMap, HeaderValue, Method, Uri};
 use minikv_model::auth::signature_v4::{STREAMING_SIGNED, Signer, SigningKey, SigningScope};
 use proptest::prelude::*;
 
+use sha2::{Digest, Sha256};
+
 use super::*;
 
 type Decoded = Result<(Vec<u8>, Vec<(String, String)>), PayloadError>;

@@ -3,6 +3,7 @@
 use crc_fast::CrcAlgorithm;
 use md5::{Digest, Md5};
 use md5_many::Md5State;
+use ring::digest::{Context, SHA256};
 use sha1::Sha1;
 use sha2::{Sha256, Sha512};
 use xxhash_rust::xxh3::Xxh3Default;
@@ -71,6 +72,36 @@ impl RunningChecksum {
     }
 }
 
+/// Succeeds `RunningChecksum` for object data. Without SHA extensions, the SHA-256 of `ring` is much faster than
+/// that of `sha2`, which the released type names.
+pub enum BodyChecksum {
+    Sha256(Context),
+    Other(RunningChecksum),
+}
+
+impl BodyChecksum {
+    pub fn new(algorithm: Algorithm) -> BodyChecksum {
+        match algorithm {
+            Algorithm::Sha256 => BodyChecksum::Sha256(Context::new(&SHA256)),
+            other => BodyChecksum::Other(RunningChecksum::new(other)),
+        }
+    }
+
+    pub fn update(&mut self, bytes: &[u8]) {
+        match self {
+            BodyChecksum::Sha256(context) => context.update(bytes),
+            BodyChecksum::Other(running) => running.update(bytes),
+        }
+    }
+
+    pub fn finish(self) -> Vec<u8> {
+        match self {
+            BodyChecksum::Sha256(context) => context.finish().as_ref().to_vec(),
+            BodyChecksum::Other(running) => running.finish(),
+        }
+    }
+}
+
 /// The checksums of a body, after all claims have been verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Digests {
@@ -92,7 +123,7 @@ pub struct Hasher {
     main: Algorithm,
     extra: Option<Algorithm>,
     /// All algorithms that are needed besides MD5, each once.
-    running: Vec<(Algorithm, RunningChecksum)>,
+    running: Vec<(Algorithm, BodyChecksum)>,
     len: u64,
 }
 
@@ -102,10 +133,10 @@ impl Hasher {
         let main = claims.algorithm().unwrap_or(fallback);
         let extra = also.filter(|also| *also != main);
         let signed = claims.payload.map(|_| Algorithm::Sha256);
-        let mut running: Vec<(Algorithm, RunningChecksum)> = Vec::with_capacity(3);
+        let mut running: Vec<(Algorithm, BodyChecksum)> = Vec::with_capacity(3);
         for needed in [Some(main), extra, signed].into_iter().flatten() {
             if needed != Algorithm::Md5 && running.iter().all(|(there, _)| *there != needed) {
-                running.push((needed, RunningChecksum::new(needed)));
+                running.push((needed, BodyChecksum::new(needed)));
             }
         }
         Hasher {
@@ -121,7 +152,7 @@ impl Hasher {
     /// Whether all hashes except MD5 are about as fast as copying the bytes.
     pub fn is_quick(&self) -> bool {
         let mut all = self.running.iter();
-        all.all(|(_, running)| matches!(running, RunningChecksum::Crc(..)))
+        all.all(|(algorithm, _)| algorithm.crc().is_some())
     }
 
     /// Sets the MD5 of the whole body, which the caller has computed in parallel with other bodies.

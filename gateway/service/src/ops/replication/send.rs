@@ -24,7 +24,7 @@ use http::{HeaderMap, Method};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use minikv_cluster::kv::{KeyChange, KvError, Revision};
-use minikv_model::object::checksum::{Algorithm, Checksum, ChecksumKind, RunningChecksum};
+use minikv_model::object::checksum::{Algorithm, BodyChecksum, Checksum, ChecksumKind};
 use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::replica::is_tagged_replica;
 use minikv_model::object::replication::{BucketReplicationRule, rule_for};
@@ -352,7 +352,7 @@ impl ReplicationLink {
         algorithm: Algorithm,
         key: &str,
     ) -> Result<Vec<u8>, ReplicateError> {
-        let mut running = RunningChecksum::new(algorithm);
+        let mut running = BodyChecksum::new(algorithm);
         match content {
             ContentBytes::Bytes(bytes) => running.update(&bytes),
             ContentBytes::Stream {
