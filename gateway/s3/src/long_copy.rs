@@ -1,10 +1,10 @@
-//! Keeps the client of a throttled copy from timing out.
+//! Keeps the client of a long copy or CompleteMultipartUpload from timing out.
 //!
 //! As in S3, the response begins with status 200 and continues with whitespace until the result or the error
 //! is known. It then lacks the headers that depend on the result, such as the version ID.
 //!
-//! Always true: the copy runs as part of the response, so it ends when its client disconnects. It may
-//! have been committed by then, and is audited with an unknown outcome.
+//! Always true: once the response has begun, the copy runs as part of it, and ends when its client disconnects.
+//! It may have been committed by then, and is audited with an unknown outcome.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,6 +24,7 @@ use super::error::{ErrorCode, stamp};
 use super::reply_body::ReplyBody;
 use super::request_id::RequestId;
 
+const OPERATIONS: [&str; 3] = ["CopyObject", "UploadPartCopy", "CompleteMultipartUpload"];
 /// Some SDKs time out after 30 s.
 const MAX_SILENCE: Duration = Duration::from_secs(20);
 const WHITESPACE_INTERVAL: Duration = Duration::from_secs(2);
@@ -62,16 +63,17 @@ impl LateOutcome {
     }
 }
 
+/// `operation` names the request once it has been routed. Clients look for an error after status 200 in only a few operations.
 pub(super) async fn respond(
     mut copy: BoxFuture<'static, Response<ReplyBody>>,
     id: RequestId,
-    is_throttled: impl Fn() -> bool,
+    operation: impl Fn() -> &'static str,
 ) -> Response<ReplyBody> {
     let mut wait = MAX_SILENCE;
     loop {
         match clock::timeout(wait, &mut copy).await {
             Ok(response) => return response,
-            Err(_) if is_throttled() => return begin_early(copy, id),
+            Err(_) if OPERATIONS.contains(&operation()) => return begin_early(copy, id),
             Err(_) => wait = WHITESPACE_INTERVAL,
         }
     }
@@ -116,16 +118,19 @@ mod tests {
     use crate::error::WireError;
 
     #[test]
-    fn only_a_long_throttled_copy_reports_its_error_after_status_200() {
-        for (seconds, is_throttled, status) in [(19, true, 400), (25, false, 400), (25, true, 200)]
-        {
+    fn only_a_long_copy_reports_its_error_after_status_200() {
+        for (seconds, operation, status) in [
+            (19, "CopyObject", 400),
+            (25, "DeleteObject", 400),
+            (25, "CopyObject", 200),
+        ] {
             minikv_base::env::sim::run(1, async move {
                 let id = RequestId::of_request();
                 let copy = Box::pin(async move {
                     clock::sleep(Duration::from_secs(seconds)).await;
                     WireError::invalid("failed").render(id, "/", true)
                 });
-                let (head, body) = respond(copy, id, || is_throttled).await.into_parts();
+                let (head, body) = respond(copy, id, || operation).await.into_parts();
                 assert_eq!(head.status, status);
                 if status == 200 {
                     let outcome = head.extensions.get::<LateOutcome>().unwrap();

@@ -183,7 +183,9 @@ impl S3Service {
             } else {
                 let v2 = self.inner.signature_v2;
                 match front::admit(parts, &leftover, ctx, hosts, v2, now).await {
-                    Ok(admitted) if admitted.is_copy() => self.copy(admitted, asked.clone()).await,
+                    Ok(admitted) if admitted.may_take_long() => {
+                        self.dispatch_long(admitted, asked.clone()).await
+                    }
                     Ok(admitted) => self.dispatch(admitted, &asked).await,
                     Err(error) => (asked.refuse(hosts, error), "Unknown"),
                 }
@@ -235,7 +237,8 @@ impl S3Service {
         }
     }
 
-    fn copy(
+    /// Like `dispatch`, but the response may begin before its outcome is known.
+    fn dispatch_long(
         &self,
         admitted: Admitted,
         asked: ErrorContext,
@@ -255,18 +258,11 @@ impl S3Service {
             response
         });
         Box::pin(async move {
-            let (rates, caller) = (self.inner.ctx.rates(), &call.caller);
-            let is_throttled = || {
-                let owner = caller.buckets().tenant();
-                matches!(call.operation(), "CopyObject" | "UploadPartCopy")
-                    && owner
-                        .is_some_and(|owner| rates.bandwidth(caller, owner).upload.is_saturated())
-            };
-            let mut response = long_copy::respond(copy, id, is_throttled).await;
+            let mut response = long_copy::respond(copy, id, || call.operation()).await;
             if let Some(outcome) = response.extensions_mut().get_mut::<LateOutcome>() {
                 outcome.describe(
                     ApiName(call.operation()),
-                    AuditedCaller::new(caller, uri, Vec::new()),
+                    AuditedCaller::new(&call.caller, uri, Vec::new()),
                 );
             }
             (response, call.operation())

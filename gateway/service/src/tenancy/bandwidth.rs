@@ -67,11 +67,6 @@ impl Bandwidth {
         self.rate() > 0
     }
 
-    /// Whether transfers are reaching the limit, and have used most of their burst.
-    pub fn is_saturated(&self) -> bool {
-        *self.until.lock() > clock::now().nanos() + SECOND / 2
-    }
-
     /// How long a new transfer would wait for its first bytes.
     pub(super) fn backlog(&self) -> Duration {
         self.reserve(0)
@@ -188,7 +183,6 @@ mod tests {
                     .await
                     .is_err()
             );
-            assert!(limit.is_saturated() && !limited(1 << 20).upload.is_saturated());
             assert!(limit.backlog() < Duration::from_millis(20));
         });
     }
