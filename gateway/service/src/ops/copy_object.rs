@@ -4,16 +4,20 @@
 //! the chunks and no data moves. Otherwise the data is read, verified and rewritten. Encrypted data
 //! is shared only if the master key is the same. The data key is then rewrapped with the newest
 //! version of the master key, so copying an object onto itself picks up a key rotation.
+//!
+//! Always true: rewritten data is committed only if it matches the source's full-object checksum, if there is one.
 
 use bytes::Bytes;
+use minikv_base::types::preserved::Preserved;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::acl;
-use minikv_model::object::checksum::Algorithm;
+use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 use minikv_model::object::conditions::{ConditionResult, ReadConditions};
 use minikv_model::object::copy_plan::{self, Directive};
 use minikv_model::object::encryption::keys::CustomerKey;
 use minikv_model::object::encryption::{Guard, RequestedEncryption};
+use minikv_model::object::etag::unhex;
 use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::replica::without_mark_tag;
@@ -30,8 +34,9 @@ use crate::ops::version::{BorrowedVersionRef, VersionAccess, record_of, tags_of}
 use crate::ops::{
     OpContext, OpError, VersionError, VersionName, VersionReply, VersionResult, lifecycle,
 };
+use crate::store::payload::Payload;
 use crate::store::{
-    Coding, Conditions, ContentBytes, Hashing, KvError, Lock, NewVersion, Refusal, StoredBody,
+    Coding, Conditions, Hashing, IntakeError, KvError, Lock, NewVersion, Refusal, StoredBody,
     Version, Written,
 };
 use crate::tenancy::bucket::BucketRef;
@@ -204,9 +209,14 @@ async fn attempt(
             let content = readable(source_access, &request.source, &source, &of_source)
                 .read(ctx, whole)
                 .await?;
+            let mut payload = bucket.paced_copy(ctx, content);
+            let guard = guarded.as_ref().map(WriteEncryption::guard);
+            payload.known_md5 = kept_md5(&source, &of_source, guard.as_ref(), request.algorithm);
+            payload.claims.checksum = full_checksum(&of_source);
+            let from = (&*source_bucket.name, request.source.key.as_str());
             rewrite(
                 ctx,
-                content,
+                (from, payload),
                 target,
                 &mut record,
                 guarded,
@@ -336,10 +346,35 @@ async fn share(
     }
 }
 
-/// Copies by rewriting the data. It is hashed again, so the ETag matches the bytes written.
+/// The checksum that verifies an object's bytes as one stream. A composite checksum does not.
+fn full_checksum(record: &ObjectRecord) -> Option<(Algorithm, Vec<u8>)> {
+    let checksum = record.checksum.as_ref()?;
+    (checksum.kind == ChecksumKind::FullObject)
+        .then(|| (checksum.algorithm, checksum.value.clone()))
+}
+
+/// The source's ETag, if the copy can take it in place of an MD5 of its own. `guard` and `algorithm` are the copy's.
+fn kept_md5(
+    source: &Version,
+    record: &ObjectRecord,
+    guard: Option<&Guard>,
+    algorithm: Option<Algorithm>,
+) -> Option<[u8; 16]> {
+    let (verified_by, _) = full_checksum(record)?;
+    let is_checksum = verified_by == Algorithm::Md5 || algorithm == Some(Algorithm::Md5);
+    // An imported version may have any ETag.
+    let is_md5 = record.guard().is_none_or(Guard::shows_md5) && !Preserved::is_in(&source.new.meta);
+    let is_hidden = guard.is_some_and(|guard| !guard.shows_md5());
+    if source.parts > 0 || is_checksum || !(is_md5 || is_hidden) {
+        return None;
+    }
+    unhex(&source.new.etag)
+}
+
+/// Copies by rewriting `payload`, the data of the object with this bucket and key.
 async fn rewrite(
     ctx: &OpContext,
-    content: ContentBytes,
+    ((source_bucket, source_key), payload): ((&str, &str), Payload),
     target: Target<'_>,
     record: &mut ObjectRecord,
     guarded: Option<WriteEncryption>,
@@ -356,7 +391,7 @@ async fn rewrite(
     let kept = record.checksum.as_ref().map(|checksum| checksum.algorithm);
     let hashing = Hashing {
         fallback: algorithm.or(kept).unwrap_or(Algorithm::Crc64Nvme),
-        also: None,
+        also: algorithm,
     };
     let open = |declared| {
         store
@@ -367,17 +402,21 @@ async fn rewrite(
         sealer: guarded.as_ref().map(WriteEncryption::sealer),
         codec: bucket.codec()?,
     };
-    let taken = store
-        .take(bucket.paced_copy(ctx, content), hashing, coding, open)
-        .await;
-    let taken = taken.map_err(|error| OpError::intake(error, &bucket.name, key.as_str()))?;
+    let taken = store.take(payload, hashing, coding, open).await;
+    let taken = taken.map_err(|error| match error {
+        IntakeError::Checksum(_) => OpError::Damaged {
+            object: format!("{source_bucket}/{source_key}"),
+            what: "its data does not match its checksum".to_owned(),
+        },
+        error => OpError::intake(error, &bucket.name, key.as_str()),
+    })?;
     let stored_len = taken.stored_len();
     let StoredBody {
         content,
         digests,
         compression,
     } = taken;
-    record.checksum = Some(digests.checksum);
+    record.checksum = Some(digests.extra.unwrap_or(digests.checksum));
     let guard = guarded.as_ref().map(WriteEncryption::guard);
     let etag = encryption::etag(guard.as_ref(), &digests.md5);
     record.encryption = guarded.map(|guarded| guarded.of(digests.len));

@@ -59,6 +59,8 @@ pub struct Payload {
     pub len: Option<u64>,
     /// Checksums that the client sent.
     pub claims: Claims,
+    /// If set, a staged body takes this as its MD5. Another checksum in `claims` must verify the bytes.
+    pub(crate) known_md5: Option<[u8; 16]>,
     progress: Option<Arc<UploadProgress>>,
 }
 
@@ -99,6 +101,7 @@ impl Payload {
             source: Box::new(source),
             len,
             claims,
+            known_md5: None,
             progress: None,
         }
     }

@@ -26,6 +26,8 @@ pub(super) struct Staging {
     job: Option<task::JoinHandle<(Encoder, Bytes)>>,
     hashers: Arc<Hashers>,
     md5: Md5Stream,
+    /// If set, `md5` gets no frames.
+    known_md5: Option<[u8; 16]>,
     /// The next frame.
     gathered: FrameBuffer,
     /// The encoder leaves the bytes as they are.
@@ -38,6 +40,7 @@ impl Staging {
         Staging {
             hashers: hashers.clone(),
             md5: Md5Stream::new(hashers),
+            known_md5: None,
             stage,
             is_plain: encoder.is_plain(),
             encoder: Some(encoder),
@@ -60,6 +63,7 @@ impl Staging {
         mut payload: Payload,
         first: Result<Beginning, PayloadError>,
     ) -> Result<StoredBody, IntakeError> {
+        self.known_md5 = payload.known_md5;
         let pumped = match first {
             Ok(first) => self.pump(&mut payload, first).await,
             Err(error) => Err(error.into()),
@@ -105,8 +109,14 @@ impl Staging {
         // During the flush, the last frame might be hashed in a batch with others.
         let (flushed, hashed) = join(self.stage.flush(), self.md5.hash_all_but_last()).await;
         flushed.and(hashed)?;
-        hasher.set_md5(steps::waits(WaitStep::Encode, None, self.md5.so_far()).await?);
-        Ok((hasher.finish(&payload.take_trailer())?, compression))
+        let digests = match self.known_md5 {
+            Some(md5) => hasher.finish_with_md5(md5, &payload.take_trailer())?,
+            None => {
+                hasher.set_md5(steps::waits(WaitStep::Encode, None, self.md5.so_far()).await?);
+                hasher.finish(&payload.take_trailer())?
+            }
+        };
+        Ok((digests, compression))
     }
 
     /// Adds a piece to the next frame.
@@ -164,7 +174,9 @@ impl Staging {
                 (encoder, sealed)
             }));
         }
-        steps::waits(WaitStep::Encode, None, self.md5.add(frame)).await?;
+        if self.known_md5.is_none() {
+            steps::waits(WaitStep::Encode, None, self.md5.add(frame)).await?;
+        }
         Ok(())
     }
 

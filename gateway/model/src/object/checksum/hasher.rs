@@ -178,6 +178,16 @@ impl Hasher {
             "the MD5 must cover the whole body"
         );
         let md5 = self.md5.finalize();
+        self.finish_with_md5(md5, trailer)
+    }
+
+    /// Like `finish`, for a body whose MD5 is already known.
+    #[doc(hidden)]
+    pub fn finish_with_md5(
+        self,
+        md5: [u8; 16],
+        trailer: &[(String, String)],
+    ) -> Result<Digests, ChecksumError> {
         let mut sums = vec![Checksum::full(Algorithm::Md5, md5.to_vec())];
         for (algorithm, running) in self.running {
             sums.push(Checksum::full(algorithm, running.finish()));
