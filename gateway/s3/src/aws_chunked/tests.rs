@@ -2,7 +2,6 @@
 use http::{HeaderMap, HeaderValue, Method, Uri};
 use minikv_model::auth::signature_v4::{STREAMING_SIGNED, Signer, SigningKey, SigningScope};
 use proptest::prelude::*;
-
 use sha2::{Digest, Sha256};
 
 use super::*;
