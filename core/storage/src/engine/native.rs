@@ -466,7 +466,7 @@ fn keep_old_overlay(overlay: &mut Overlay, slot: &RwLock<Arc<RunSet>>, set: Arc<
 mod tests {
     #![allow(clippy::unwrap_used)]
     use minikv_base::env::{clock, task};
-    use minikv_sim::{self as sim, SimDisk};
+    use minikv_sim::{self as sim, Machine, OpKind, SimDisk};
 
     use super::super::block_cache::BlockCache;
     use super::super::run_store::IfMissing;
@@ -518,5 +518,51 @@ mod tests {
             merger.close();
             merging.await.unwrap();
         });
+    }
+
+    /// The bytes that a lookup of a new key reads. The cache and the rows are a sixteenth of 1 MiB and
+    /// two million, so the filters are more than twice as large as the cache.
+    fn bytes_per_new_key(memory_mib: u64) -> u64 {
+        const ROWS: u32 = 125_000;
+        const LOOKUPS: u32 = 1000;
+        sim::run(1, async move {
+            sim::set_machine(Machine {
+                memory_mib,
+                cores: 2,
+            });
+            let disk = SimDisk::new(1);
+            disk.plant_dir("/data").unwrap();
+            let options = StoreOptions {
+                disk: disk.env().disk,
+                dir: "/data/g1".into(),
+                twins: false,
+                if_missing: IfMissing::Create,
+                cache: Arc::new(BlockCache::new(64 << 10)),
+            };
+            let (budget, merger) = (OverlayBudget::new(64 << 20), Merger::new(50 << 20));
+            let engine = Native::open(options, budget, merger).await.unwrap();
+            let key = |n: u32| Bytes::from(n.wrapping_mul(2_654_435_761).to_be_bytes().to_vec());
+            let rows = (0..ROWS).map(|n| (key(n), Some(Bytes::from_static(&[7; 100]))));
+            let batch = EngineBatch {
+                changes: rows.collect(),
+                ..EngineBatch::default()
+            };
+            engine.write(batch).unwrap();
+            engine.checkpoint(None).await.unwrap();
+            for n in 0..2 * LOOKUPS {
+                // The first half loads the filters.
+                disk.count_reads(n >= LOOKUPS);
+                assert_eq!(engine.get(&key(ROWS + n)).unwrap(), None);
+            }
+            let history = disk.history();
+            let reads = history.iter().filter(|op| op.kind == OpKind::Read);
+            reads.map(|op| op.len).sum::<u64>() / u64::from(LOOKUPS)
+        })
+    }
+
+    #[test]
+    fn filters_outgrow_the_cache_unless_the_machine_is_small() {
+        let [small, large] = [256, 16 << 10].map(bytes_per_new_key);
+        assert!(small > 1000 && large < 1000, "{small} and {large} bytes");
     }
 }
