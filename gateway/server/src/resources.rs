@@ -114,7 +114,34 @@ pub(crate) fn request_slots(loaded: &LoadedConfig) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use minikv_base::env::sim::{self, Machine};
+    use minikv_model::config::sources::ConfigArguments;
+    use minikv_model::config::{Environment, load};
+
     use super::*;
+
+    fn slots(memory_mib: u64, cores: usize, variables: &[(&str, &str)]) -> u32 {
+        let settings = load(&ConfigArguments::default(), &Environment::of(variables)).unwrap();
+        sim::run(1, async {
+            sim::set_machine(Machine { memory_mib, cores });
+            request_slots(&settings)
+        })
+    }
+
+    #[test]
+    fn default_request_slots_follow_memory_and_cores() {
+        for (memory_mib, cores, expected) in [
+            (128, 64, 96),
+            (1 << 10, 64, 256),
+            (4 << 10, 64, 1024),
+            (64 << 10, 2, 512),
+            (64 << 10, 24, 1536),
+        ] {
+            assert_eq!(slots(memory_mib, cores, &[]), expected, "{memory_mib} MiB");
+        }
+        let given = [("MINIKV_LIMITS_REQUESTS_IN_FLIGHT", "512")];
+        assert_eq!([128, 64 << 10].map(|mib| slots(mib, 24, &given)), [512; 2]);
+    }
 
     #[test]
     fn storage_keeps_its_descriptors_under_any_limit() {
