@@ -4,6 +4,7 @@
 use minikv_base::env::Env;
 use minikv_cluster::kv::{Credentials, ListWindow};
 use minikv_node::{Limits, Node, NodeOptions};
+use minikv_sim::{Machine, SimDisk};
 
 use super::batch::{ChainLink, Name, Packed};
 use super::objects::Backwards;
@@ -307,5 +308,68 @@ async fn burst_is_read_in_bounded_pages_in_both_directions() {
         search.user = Some("nobody".to_owned());
         let pages = counts_by_page(&audit, search).await;
         assert!(pages.len() > 1 && pages.concat().is_empty());
+    }
+}
+
+/// In a simulation, the collector cannot run during a burst. The node must outlive the trail.
+async fn simulated(memory_mib: u64, cores: usize) -> (Arc<Node>, Audit) {
+    minikv_sim::set_machine(Machine { memory_mib, cores });
+    let disk = SimDisk::new(1);
+    disk.plant_dir("/").unwrap();
+    let mut options = NodeOptions::new("/data");
+    options.data_groups = 1;
+    options.limits.segment_bytes = Some(8 << 20);
+    let node = Node::start(disk.env(), options).await.unwrap();
+    let keep = AuditRetention {
+        days: 1,
+        bytes: 1 << 30,
+    };
+    let audit = Audit::start(GatewayStore::local(node.kv()), node.id(), None, keep);
+    (node, audit)
+}
+
+#[test]
+fn burst_of_100_000_records_loses_none() {
+    minikv_sim::run(1, async {
+        let (_node, audit) = simulated(4 << 10, 2).await;
+        let now = audit.now_ms();
+        for count in 1..=100_000 {
+            audit.note(move |lines| lines.add_missing(now, "burst", count));
+        }
+        audit.stop(Duration::from_secs(60)).await;
+        assert_eq!((audit.written(), audit.lost()), (100_000, 0));
+    });
+}
+
+#[test]
+fn queue_is_bounded_by_memory_and_cores() {
+    for (memory_mib, cores, queued) in [
+        (128, 64, 32_768),
+        (4 << 10, 64, 131_072),
+        (64 << 10, 1, 65_536),
+    ] {
+        minikv_sim::run(1, async move {
+            let (_node, audit) = simulated(memory_mib, cores).await;
+            for _ in 0..queued + 7 {
+                audit.note(|_| {});
+            }
+            assert_eq!(audit.lost(), 7, "{memory_mib} MiB, {cores} cores");
+        });
+    }
+}
+
+#[test]
+fn only_a_backlog_is_collected_before_the_next_tick() {
+    for (requests, waits) in [(10, true), (10_000, false)] {
+        minikv_sim::run(1, async move {
+            let (_node, audit) = simulated(4 << 10, 2).await;
+            let (began, (sender, collected)) = (clock::now(), tokio::sync::oneshot::channel());
+            for _ in 0..requests {
+                audit.note(|_| {});
+            }
+            audit.note(move |_| sender.send(began.elapsed()).unwrap());
+            let waited = collected.await.unwrap();
+            assert_eq!(waited >= Duration::from_millis(50), waits, "{waited:?}");
+        });
     }
 }
