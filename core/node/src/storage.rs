@@ -153,7 +153,7 @@ impl Storage {
                 .space(dir)
                 .map_err(StartError::io("check the free space", dir))?;
             let overlay = overlay_bytes(options, space.capacity);
-            let cache = Arc::new(BlockCache::new(limits.block_cache_bytes));
+            let cache = Arc::new(BlockCache::for_node(limits.block_cache_bytes));
             let budget = OverlayBudget::new(overlay as usize);
             let merger = new_merger();
             let log_dir = dir.join("log");

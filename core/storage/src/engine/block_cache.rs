@@ -4,8 +4,8 @@
 //! capacity allows. These blocks take about two bytes per row.
 //!
 //! Always true:
-//! * the cache never holds more bytes than its capacity, and the same limit applies to pinned
-//!   bytes. A block too large for its shard is not cached;
+//! * the cache never holds more bytes than its capacity, and pinned bytes have a limit of their
+//!   own. A block too large for its shard is not cached;
 //! * it holds only verified blocks;
 //! * eviction (CLOCK) depends only on the order of calls. Hash tables are used only for lookups,
 //!   never iterated.
@@ -15,6 +15,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use minikv_base::env::memory;
 use parking_lot::Mutex;
 
 use super::row_block::RowBlock;
@@ -22,6 +23,8 @@ use super::row_block::RowBlock;
 const SHARDS: usize = 16;
 /// Memory overhead of a slot and its table entry.
 const SLOT_COST: usize = 128;
+/// A node may pin one part in this many of its memory budget.
+const PINNED_PART: u64 = 16;
 
 /// A verified block, ready to be searched.
 #[derive(Clone)]
@@ -126,7 +129,7 @@ pub struct CacheStats {
 }
 
 impl BlockCache {
-    /// Creates a cache that holds up to `capacity` bytes.
+    /// Creates a cache that holds up to `capacity` bytes, and lets as many be pinned.
     pub fn new(capacity: usize) -> BlockCache {
         BlockCache {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
@@ -137,6 +140,17 @@ impl BlockCache {
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),
         }
+    }
+
+    /// Like `new`, but the limit on pinned bytes grows with the memory budget, unless that is small.
+    /// The cache itself does not grow, because `forget` scans every slot.
+    #[doc(hidden)]
+    pub fn for_node(capacity: usize) -> BlockCache {
+        let mut cache = BlockCache::new(capacity);
+        if !memory::is_small() {
+            cache.max_pinned = capacity.max((memory::budget() / PINNED_PART) as usize);
+        }
+        cache
     }
 
     /// Tries to reserve `bytes` for an SSTable's pinned blocks, and returns whether they fit. They

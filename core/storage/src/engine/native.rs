@@ -537,7 +537,7 @@ mod tests {
                 dir: "/data/g1".into(),
                 twins: false,
                 if_missing: IfMissing::Create,
-                cache: Arc::new(BlockCache::new(64 << 10)),
+                cache: Arc::new(BlockCache::for_node(64 << 10)),
             };
             let (budget, merger) = (OverlayBudget::new(64 << 20), Merger::new(50 << 20));
             let engine = Native::open(options, budget, merger).await.unwrap();
