@@ -6,14 +6,16 @@
 //!
 //! Elsewhere: finding the cgroup's limit (`env::memory`), the memory of requests (`memory_pool`).
 
-use minikv_base::env::memory;
+use minikv_base::env::{host, memory};
 use minikv_listener::connection_slots;
 use minikv_model::config::{LoadedConfig, ServerSettings, SettingOrigin};
 
 use crate::descriptors;
 
 const MEMORY_PER_CONNECTION: u64 = 128 << 10;
-const MIN_REQUEST_SLOTS: usize = 96;
+const MIN_REQUEST_SLOTS: u64 = 96;
+const REQUEST_SLOTS_PER_CORE: u64 = 64;
+const MEMORY_PER_REQUEST_SLOT: u64 = 4 << 20;
 const MIN_MIB_FOR_ONE_DIRECTORY: u64 = 128;
 const MIN_MIB: u64 = 256;
 
@@ -102,14 +104,15 @@ pub(crate) fn fitted(loaded: &LoadedConfig, key: &str, value: usize, min: usize)
     }
 }
 
+/// The default grows with the cores, as far as the memory budget allows.
 pub(crate) fn request_slots(loaded: &LoadedConfig) -> u32 {
-    let slots = loaded.config.limits.requests_in_flight as usize;
-    fitted(
-        loaded,
-        "limits.requests-in-flight",
-        slots,
-        MIN_REQUEST_SLOTS,
-    ) as u32
+    let slots = loaded.config.limits.requests_in_flight;
+    if loaded.origin("limits.requests-in-flight") != SettingOrigin::Default {
+        return slots;
+    }
+    let wanted = u64::from(slots).max(REQUEST_SLOTS_PER_CORE * host::cores() as u64);
+    let affordable = memory::budget().div_ceil(MEMORY_PER_REQUEST_SLOT);
+    wanted.min(affordable.max(MIN_REQUEST_SLOTS)) as u32
 }
 
 #[cfg(test)]

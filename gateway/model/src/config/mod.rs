@@ -252,6 +252,7 @@ documented! {
         /// Maximum concurrent S3 requests. Tenants share them, and a request waits up to 10 s for its tenant's turn before it receives SlowDown.
         ///
         /// Downloads, and uploads that wait for their client, count against the memory budget instead.
+        /// With more than eight cores, the default is 64 per core, up to one per 4 MiB of that budget.
         pub requests_in_flight: u32,
         /// Maximum S3 requests per second for each access key, on each server; 0 means unlimited. Additional requests receive SlowDown.
         pub key_requests_per_second: u32,
