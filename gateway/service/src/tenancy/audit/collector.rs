@@ -16,6 +16,8 @@ use super::{Audit, DeferredRecords};
 /// How often queued records are written to the journal. A killed process loses the records of at
 /// most this interval.
 const TICK: Duration = Duration::from_millis(100);
+/// With this many requests in the queue, a tick begins at once.
+const BACKLOG: usize = 4096;
 /// Ticks per batch.
 const TICKS: u32 = 10;
 /// How long to wait for new records after a failed batch.
@@ -80,7 +82,8 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
         let mut buffered = Ok(());
         for _ in 0..TICKS {
             if taken.len() == 0 {
-                if !inner.stopping.load(Ordering::Acquire) {
+                let has_backlog = inner.waiting.lock().len() >= BACKLOG;
+                if !has_backlog && !inner.stopping.load(Ordering::Acquire) {
                     clock::sleep(TICK).await;
                 }
                 taken = std::mem::take(&mut *inner.waiting.lock()).into_iter();

@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use journal::Journal;
 use minikv_base::env::disk::DiskPath;
-use minikv_base::env::{clock, task};
+use minikv_base::env::{clock, host, memory, task};
 use minikv_cluster::kv::Kv;
 use parking_lot::Mutex;
 use record::Lines;
@@ -52,8 +52,11 @@ pub const BUCKET: &str = minikv_base::types::AUDIT_BUCKET;
 /// The tenant that owns the trail's bucket, so that the bucket counts toward no other tenant's
 /// usage.
 const TENANT: &str = ".minikv";
-/// Maximum requests whose records can wait to be serialized within one 0.1 s tick.
-const MAX_WAITING: usize = 32_768;
+/// The requests whose records can wait to be serialized on any machine.
+const MIN_WAITING: usize = 32_768;
+/// More of them can wait if both the cores and the memory budget allow it.
+const WAITING_PER_CORE: usize = 65_536;
+const MEMORY_PER_WAITING: u64 = 32 << 10;
 
 /// Writes the records of a request. Runs after the response.
 type DeferredRecords = Box<dyn FnOnce(&mut Lines) + Send>;
@@ -69,6 +72,7 @@ struct Inner {
     /// The node's ID in records and object keys.
     node: u64,
     waiting: Mutex<Vec<DeferredRecords>>,
+    max_waiting: usize,
     came: Notify,
     /// Batches that the collector has closed, oldest first.
     closed: Mutex<BatchQueue>,
@@ -97,11 +101,14 @@ impl Audit {
         keep: AuditRetention,
     ) -> Audit {
         let (journal, left) = Journal::open(data_dir);
+        let affordable = (memory::budget() / MEMORY_PER_WAITING) as usize;
+        let max_waiting = affordable.min(WAITING_PER_CORE * host::cores());
         let audit = Audit {
             inner: Arc::new(Inner {
                 store,
                 node,
                 waiting: Mutex::default(),
+                max_waiting: max_waiting.max(MIN_WAITING),
                 came: Notify::new(),
                 closed: Mutex::new(BatchQueue::from(left)),
                 is_closed: Notify::new(),
@@ -121,7 +128,7 @@ impl Audit {
     /// Queues `tell`, which soon runs on another thread and adds its records.
     pub fn note(&self, tell: impl FnOnce(&mut Lines) + Send + 'static) {
         let mut waiting = self.inner.waiting.lock();
-        if waiting.len() >= MAX_WAITING {
+        if waiting.len() >= self.inner.max_waiting {
             self.inner.lost.fetch_add(1, Ordering::Relaxed);
             return;
         }
