@@ -300,7 +300,7 @@ pub fn main() -> ExitCode {
         Some(Command::Replication(args)) => on_client_runtime(replication::run(args, output)),
         Some(Command::Import(args)) => on_client_runtime(import::run(*args, output)),
         Some(Command::Export(args)) => on_client_runtime(export::run(*args, output)),
-        Some(Command::Backup(args)) => on_client_runtime(backup::run(*args, output)),
+        Some(Command::Backup(args)) => on_runtime(backup::runtime(), backup::run(*args, output)),
         Some(Command::Restore(args)) => on_client_runtime(backup::restore::run(*args, output)),
         Some(Command::Status(args)) => on_client_runtime(status::run(args, output)),
         Some(Command::Verify(args)) => on_client_runtime(maintenance::verify(args, output)),
@@ -350,7 +350,14 @@ pub fn command() -> clap::Command {
 
 /// One thread is enough for a client, and starts faster.
 fn on_client_runtime(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
+    on_runtime(tokio::runtime::Builder::new_current_thread(), work)
+}
+
+fn on_runtime(
+    mut builder: tokio::runtime::Builder,
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let runtime = builder
         .enable_all()
         .build()
         .map_err(|cause| Failure::io("cannot start", &cause))?;

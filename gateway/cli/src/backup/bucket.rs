@@ -13,6 +13,7 @@ use bytes::Bytes;
 use clap::Args;
 use http::Method;
 use md5::{Digest, Md5};
+use minikv_base::env::task;
 use minikv_model::config::Environment;
 use minikv_model::config::Secret;
 
@@ -133,7 +134,8 @@ impl BackupBucket {
 
     /// Sends Content-MD5, which every store checks.
     pub async fn write(&self, file: &str, bytes: Bytes) -> Result<(), Failure> {
-        let md5 = BASE64.encode(Md5::digest(&bytes));
+        let hashed = bytes.clone();
+        let md5 = task::blocking(move || BASE64.encode(Md5::digest(&hashed))).await;
         let call = self.call(Method::PUT, file).header("content-md5", md5);
         let response = self.connection.upload(call, bytes).await?;
         self.versions.note_upload(&response);

@@ -13,10 +13,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use minikv_base::env::task;
 use minikv_model::config::Environment;
-use minikv_model::object::encryption::backup::{
-    CheckedBytes, WHOLE_FILE, plain_len, stored_len, stored_range,
-};
+use minikv_model::object::encryption::backup::{CheckedBytes, WHOLE_FILE, plain_len, stored_range};
 use parking_lot::Mutex;
 
 use super::bucket::{BackupBucket, BackupBucketArgs};
@@ -48,15 +47,6 @@ impl std::fmt::Display for BackupDestination {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(&self.storage, f)
     }
-}
-
-/// Joins the parts of a file in a buffer that can be encrypted without a second copy.
-pub fn join(parts: Vec<Bytes>) -> Vec<u8> {
-    let mut joined = Vec::with_capacity(stored_len(parts.iter().map(Bytes::len).sum()));
-    for part in parts {
-        joined.extend_from_slice(&part);
-    }
-    joined
 }
 
 pub fn not_authentic(file: &str) -> Failure {
@@ -184,16 +174,20 @@ impl BackupDestination {
         Ok(())
     }
 
-    pub async fn write(&self, file: &str, mut bytes: Bytes) -> Result<(), Failure> {
+    /// Returns the stored bytes, so that the caller can reuse their buffer.
+    pub async fn write(&self, file: &str, mut bytes: Bytes) -> Result<Bytes, Failure> {
         if let Some(unlocked) = self.required_key().await? {
             // This write makes a backup exist, which is useless unless its key does too.
             if file.starts_with(FINISHED) {
                 Box::pin(unlocked.confirm(&self.storage)).await?;
             }
-            let salt = key_files::random_salt();
-            bytes = unlocked.key.encrypt(file, &salt, bytes.into()).into();
+            let (name, salt) = (file.to_owned(), key_files::random_salt());
+            let encrypt = move || unlocked.key.encrypt(&name, &salt, bytes.into());
+            bytes = task::blocking(encrypt).await.into();
         }
-        self.storage.write(&self.stored_name(file), bytes).await
+        let name = self.stored_name(file);
+        self.storage.write(&name, bytes.clone()).await?;
+        Ok(bytes)
     }
 
     /// Returns fewer bytes if the file ends before the range does.

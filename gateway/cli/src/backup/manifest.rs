@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 
 use bytes::Bytes;
 use minikv_admin::http::backups::BackedUpStore;
-use minikv_base::env::{clock, random};
+use minikv_base::env::{clock, random, task};
 use minikv_model::object::dates;
 use minikv_model::object::etag::hex;
 use minikv_node::ClusterVersion;
@@ -116,12 +116,16 @@ impl Manifest {
         })
     }
 
-    pub async fn write(&self, place: &BackupDestination, folder: &str) -> Result<(), Failure> {
+    /// Encodes on another thread, and returns the manifest.
+    pub async fn write(self, place: &BackupDestination, folder: &str) -> Result<Manifest, Failure> {
+        let (bytes, manifest) = task::blocking(move || (self.encode(), self)).await;
+        place.write(&file(folder, &manifest.name), bytes?).await?;
+        Ok(manifest)
+    }
+
+    fn encode(&self) -> Result<Bytes, Failure> {
         let cannot = |cause: serde_json::Error| Failure::new(Exit::Failure, cause.to_string());
-        let json = serde_json::to_vec(self).map_err(cannot)?;
-        place
-            .write(&file(folder, &self.name), compress(&json)?)
-            .await
+        compress(&serde_json::to_vec(self).map_err(cannot)?)
     }
 
     pub async fn read(

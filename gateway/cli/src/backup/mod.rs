@@ -21,6 +21,7 @@ mod job;
 mod key_files;
 mod location;
 mod manifest;
+mod pack_buffers;
 mod page;
 mod password;
 mod prune;
@@ -43,6 +44,7 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::BinaryBytes;
+use minikv_base::env::host;
 use minikv_model::config::Environment;
 use minikv_model::config::size::{ByteRate, parse_rate};
 
@@ -109,6 +111,13 @@ pub struct BackupArgs {
     bucket: BackupBucketArgs,
     #[command(flatten)]
     target: ConnectionArgs,
+}
+
+/// Its workers run the connections, so that the main thread only coordinates.
+pub fn runtime() -> tokio::runtime::Builder {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(host::cores().min(take::PARALLEL));
+    builder
 }
 
 pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {

@@ -24,7 +24,7 @@ use super::manifest::{Manifest, PageFile};
 use crate::exit::Failure;
 
 pub const MIN_PACK_BYTES: u64 = 1 << 20;
-const MAX_PACK_BYTES: u64 = 16 << 20;
+pub const MAX_PACK_BYTES: u64 = 16 << 20;
 /// Reading or writing a pack should take no longer, because an interruption loses it.
 pub const PACK_TIME: Duration = Duration::from_secs(10);
 /// About what a file takes in a compressed manifest.

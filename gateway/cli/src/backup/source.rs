@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Method;
 use minikv_admin::http::backups::{BackedUpGroup, BackupBegun, ROUTE};
+use minikv_base::env::task;
 use minikv_node::backup::PayloadPiece;
 use minikv_proto::backup::{Answer, Item, Read};
 use minikv_service::tenancy::bandwidth::Bandwidth;
@@ -18,6 +19,7 @@ use crate::exit::{Exit, Failure};
 
 /// Part of a node's error once it has lost the snapshot. The status is 503, but no retry can succeed.
 const ENDED: &str = "does not hold this backup any more";
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 pub struct BackupSource {
     client: CliClient,
@@ -34,6 +36,16 @@ fn changed_on_its_way() -> Failure {
         Exit::Failure,
         "a response from the server was corrupted in transit",
     )
+}
+
+/// Also verifies the checksums of the items.
+fn decode(frames: &[Bytes]) -> Result<Answer, Failure> {
+    let bytes: Vec<u8> = frames.concat();
+    let is_intact = |item: &Item| item.bytes.as_deref().map_or(0, crc64) == item.crc64;
+    let answer = Answer::decode(Bytes::from(bytes)).ok();
+    answer
+        .filter(|answer| answer.items.iter().all(is_intact))
+        .ok_or_else(changed_on_its_way)
 }
 
 /// Limits a request that has no timeout of its own, so that a dead connection cannot stop a schedule.
@@ -142,9 +154,7 @@ impl BackupSource {
             ..Read::default()
         };
         let items = self.read(of, read).await?.items;
-        let is_right = |(item, name): (&Item, &Bytes)| {
-            item.name == name && item.bytes.as_deref().map_or(0, crc64) == item.crc64
-        };
+        let is_right = |(item, name): (&Item, &Bytes)| item.name == name;
         match (1..=names.len()).contains(&items.len()) && items.iter().zip(&names).all(is_right) {
             true => Ok(items),
             false => Err(changed_on_its_way()),
@@ -155,8 +165,41 @@ impl BackupSource {
         (read.group, read.node) = (of.group, of.node);
         let body = CallBody::Bytes(read.encode_to_vec().into());
         let call = call(Method::POST).part(&self.begun.id).part("read").once();
-        let (_, answer) = self.client.send(call.content(body, None)).await?;
-        self.bandwidth.wait_for(answer.len()).await;
-        Answer::decode(answer).map_err(|_| changed_on_its_way())
+        let (_, mut response) = self.client.stream(call.content(body, None)).await?;
+        let (mut frames, mut len) = (Vec::new(), 0);
+        while let Some(frame) = self.client.read(&mut response).await? {
+            len += frame.len();
+            if len > MAX_RESPONSE_BYTES {
+                let what = "the server sent a response of over 16 MiB";
+                return Err(Failure::new(Exit::Failure, what));
+            }
+            frames.push(frame);
+        }
+        self.bandwidth.wait_for(len).await;
+        task::blocking(move || decode(&frames)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn response_is_joined_from_its_frames_and_a_changed_item_is_rejected() {
+        let item = Item {
+            name: Bytes::from_static(b"name"),
+            bytes: Some(Bytes::from(vec![7; 100])),
+            crc64: crc64(&[7; 100]),
+        };
+        let answer = Answer {
+            items: vec![item],
+            ..Answer::default()
+        };
+        let in_frames =
+            |bytes: &[u8]| decode(&Vec::from_iter(bytes.chunks(9).map(Bytes::copy_from_slice)));
+        let mut bytes = answer.encode_to_vec();
+        assert_eq!(in_frames(&bytes), Ok(answer));
+        bytes[50] ^= 1;
+        assert_eq!(in_frames(&bytes), Err(changed_on_its_way()));
     }
 }

@@ -11,19 +11,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use minikv_admin::http::backups::BackedUpGroup;
-use minikv_base::env::clock;
+use minikv_base::env::{clock, task};
 use minikv_node::backup::{BackupItemRef, PayloadPiece, live_items_of};
 use minikv_proto::backup::{Pack, Packed, Page, Row};
 use minikv_state::keys::just_after;
 use prost::Message;
 
 use super::destination::is_damage;
-use super::encryption::join;
 use super::manifest::{PageFile, compress};
-use super::page;
 use super::resume::PackIndex;
 use super::stored::StoredItems;
 use super::take::{EarlierBackups, RunningBackup};
+use super::{pack_buffers, page};
 use crate::exit::{Exit, Failure};
 
 /// Target number of items per page. A page ends with the row that brings its item count to this
@@ -165,7 +164,7 @@ impl<'a> Space<'a> {
         new.dedup_by(|one, other| one.name == other.name);
         let (mut rest, mut asked) = (&new[..], NAMES_ASKED);
         while !rest.is_empty() {
-            let (mut buffers, mut packed, mut offset) = (Vec::new(), Vec::new(), 0u32);
+            let (mut pack, mut packed, mut offset) = (self.taking.buffers.take(), Vec::new(), 0u32);
             let (began, mut interrupted) = (clock::now(), None);
             while !rest.is_empty() && !self.taking.is_pack_full(offset.into(), began.elapsed()) {
                 let names = rest.iter().take(asked).map(|one| one.name.clone());
@@ -179,6 +178,7 @@ impl<'a> Space<'a> {
                 asked = (4 * items.len()).min(NAMES_ASKED);
                 let (answered, later) = rest.split_at(items.len());
                 rest = later;
+                let mut contents = Vec::new();
                 for (item, needed) in items.into_iter().zip(answered) {
                     let Some(bytes) = item.bytes else { continue };
                     let len = bytes.len() as u32;
@@ -190,15 +190,14 @@ impl<'a> Space<'a> {
                         len,
                         crc64: item.crc64,
                     });
-                    buffers.push(bytes);
+                    contents.push(bytes);
                     offset += len;
                 }
+                pack = pack_buffers::append(pack, contents).await;
             }
             // Even after a failure, so that the next run need not read these items again.
-            if !buffers.is_empty() {
-                // Take the buffers, so that only one copy of the pack is in memory during the write.
-                let bytes = join(std::mem::take(&mut buffers));
-                self.write_pack(bytes.into(), packed).await?;
+            if !packed.is_empty() {
+                self.write_pack(pack.into(), packed).await?;
             }
             if let Some(failure) = interrupted {
                 return Err(failure);
@@ -249,22 +248,26 @@ impl<'a> Space<'a> {
                 crc64: at.crc64,
             });
         }
-        let bytes = compress(&page.encode_to_vec())?;
-        let (sha256, len) = (page::sha256(&bytes), bytes.len() as u64);
+        let lost = (wanted - page.items.len()) as u64;
+        let packs = page.packs.iter().map(|pack| (pack.file.clone(), pack.len));
+        let packs = packs.collect();
+        let encode =
+            move || compress(&page.encode_to_vec()).map(|bytes| (page::sha256(&bytes), bytes));
+        let (sha256, bytes) = task::blocking(encode).await?;
+        let len = bytes.len() as u64;
         let file = match self.pages.get(&*sha256) {
             Some(file) => (*file).to_owned(),
             None => self.taking.write("page", bytes).await?,
         };
-        let packs = page.packs.into_iter().map(|pack| (pack.file, pack.len));
         let named = PageFile {
             group: self.of.group,
             space: self.space,
             file,
             len,
             sha256,
-            packs: packs.collect(),
+            packs,
             bytes: new_bytes,
-            lost: (wanted - page.items.len()) as u64,
+            lost,
         };
         let mut manifest = self.taking.manifest.borrow_mut();
         manifest.resume.finish_page(&named);

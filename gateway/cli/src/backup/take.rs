@@ -6,6 +6,8 @@
 //!   and lets the next backup resume where this one stopped;
 //! * the backup is finished only if its rows match the groups' digests and every file that it
 //!   references exists.
+//!
+//! All state belongs to the main thread. Work on the data itself runs on other threads.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -25,6 +27,7 @@ use minikv_service::tenancy::bandwidth::Bandwidth;
 
 use super::destination::{BackupDestination, BackupStorage, Files, damaged, is_damage};
 use super::manifest::{self, DATA, FINISHED, Manifest, PageFile, UNFINISHED};
+use super::pack_buffers::PackBuffers;
 use super::resume::{self, MIN_PACK_BYTES, PACK_TIME, PackIndex, ResumeState};
 use super::source::BackupSource;
 use super::space;
@@ -34,7 +37,7 @@ use crate::interrupt::until_stopped;
 use crate::output::Output;
 
 /// Number of spaces copied concurrently.
-const PARALLEL: usize = 6;
+pub const PARALLEL: usize = 6;
 /// Interval of the heartbeats to the destination.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of unfinished backups whose files are reused.
@@ -53,6 +56,7 @@ pub struct RunningBackup<'a> {
     pub place: &'a BackupDestination,
     pub manifest: RefCell<Manifest>,
     pub output: Output,
+    pub buffers: PackBuffers,
     /// Files that must not be reused.
     damaged_files: &'a BTreeSet<String>,
     files: Cell<u64>,
@@ -98,6 +102,7 @@ pub async fn run(
         source,
         place,
         output,
+        buffers: PackBuffers::default(),
         damaged_files,
         files: Cell::default(),
         written: Cell::default(),
@@ -120,7 +125,7 @@ pub async fn run(
     }
     manifest.resume = ResumeState::default();
     manifest.pages.sort_by_key(|page| (page.group, page.space));
-    manifest.write(place, FINISHED).await?;
+    let manifest = manifest.write(place, FINISHED).await?;
     if let Err(failure) = place
         .delete(&manifest::file(UNFINISHED, &manifest.name))
         .await
@@ -197,7 +202,7 @@ impl RunningBackup<'_> {
         let _saving = self.saving.lock().await;
         let mut so_far = self.manifest.borrow().clone();
         so_far.alive_ms = clock::wall_ms();
-        so_far.write(self.place, UNFINISHED).await
+        so_far.write(self.place, UNFINISHED).await.map(drop)
     }
 
     async fn copy(&self, full: bool) -> Result<(), Failure> {
@@ -303,7 +308,8 @@ impl RunningBackup<'_> {
         let number = self.files.replace(self.files.get() + 1);
         let file = format!("{DATA}/{}/{number}.{kind}", self.manifest.borrow().name);
         let (len, began) = (bytes.len() as u64, clock::now());
-        self.place.write(&file, bytes).await?;
+        let stored = self.place.write(&file, bytes).await?;
+        self.buffers.recycle(stored);
         self.written.update(|written| written + len);
         if len >= MIN_PACK_BYTES {
             let writable = resume::writable_in_time(len, began.elapsed());
