@@ -281,7 +281,7 @@ documented! {
         pub segment_mib: u32,
         /// Memory for the memtables (overlays), which hold rows that have not been checkpointed yet.
         pub overlay_mib: u32,
-        /// Cache for rows read from checkpoints. Indexes and filters take about two bytes per row in addition, up to the same amount, or up to 1/16 of a memory budget of 1 GiB or more.
+        /// Cache for rows read from checkpoints. Indexes and filters take about two bytes per object in addition, up to the same amount, or up to 1/16 of a memory budget of 1 GiB or more.
         pub block_cache_mib: u32,
         /// Delay before the space of a deleted object is freed. Reads that started before the delete have this long to finish, unless space runs low.
         pub release_after_seconds: u64,
