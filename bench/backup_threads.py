@@ -15,7 +15,15 @@ from pathlib import Path
 
 from kv import call, connect, ok
 from shared import launcher
-from shared.launcher import ACCESS, ENVIRONMENT, SECRET, BenchError, Server, memory_mib, scratch
+from shared.launcher import (
+    ACCESS,
+    ENVIRONMENT,
+    SECRET,
+    BenchError,
+    Server,
+    memory_mib,
+    scratch,
+)
 from shared.signing import signed
 
 # The time of a thread's last interval is missed.
