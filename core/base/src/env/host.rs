@@ -80,12 +80,20 @@ fn parse_ntp_time_ms(output: &str) -> Option<u64> {
 /// Each thread has a heap of its own, so a small container on a large machine uses fewer cores.
 const MEMORY_PER_CORE: u64 = 32 << 20;
 
-/// The cores that this process uses.
+/// Tests set `MINIKV_TEST_CORES` to start a server with the limits of another machine.
+static REAL_CORES: LazyLock<usize> = LazyLock::new(|| {
+    let pretended = std::env::var("MINIKV_TEST_CORES").ok();
+    let pretended = pretended.and_then(|text| text.parse().ok());
+    let cores = pretended.or_else(|| std::thread::available_parallelism().ok());
+    cores.map_or(2, usize::from)
+});
+
+/// The cores that this process uses. A simulation chooses them with `sim::set_machine`.
 pub fn cores() -> usize {
     let available = if sim::active() {
         sim::machine().cores
     } else {
-        std::thread::available_parallelism().map_or(2, usize::from)
+        *REAL_CORES
     };
     available.min((memory::budget() / MEMORY_PER_CORE) as usize)
 }
