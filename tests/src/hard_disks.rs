@@ -1,7 +1,8 @@
-//! Drives with the timing of hard disks, for benchmarks in simulated time.
+//! Drives with the timing of hard disks or NVMe drives, for benchmarks in simulated time.
 //!
 //! Each disk serves one request at a time, in order, without a cache or read-ahead. A request costs a
-//! seek unless it continues the previous one, and so does every fsync.
+//! seek unless it continues the previous one. An NVMe drive's "seek" is the overhead of a request, and
+//! it serves other requests between the pieces of a long write.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,12 +17,39 @@ use minikv_core::env::disk::{DirEntry, DirLock, Disk, File, Open, Space};
 use minikv_sim::SimMounts;
 
 pub const BYTES_PER_SECOND: u64 = 150_000_000;
-const SEEK: Duration = Duration::from_millis(8);
 /// A read must wait before its offset and length are known. It is corrected afterwards.
 const ASSUMED_READ: u64 = 1 << 20;
 
-fn transfer(len: u64) -> Duration {
-    Duration::from_nanos(len * 1_000_000_000 / BYTES_PER_SECOND)
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    pub bytes_per_second: u64,
+    seek: Duration,
+    fsync: Duration,
+    /// A longer write is split into requests of this length.
+    max_write: u64,
+}
+
+impl Timing {
+    pub const HARD_DISK: Timing = Timing {
+        bytes_per_second: BYTES_PER_SECOND,
+        seek: Duration::from_millis(8),
+        fsync: Duration::from_millis(8),
+        max_write: u64::MAX,
+    };
+    pub const NVME: Timing = Timing {
+        bytes_per_second: 2_000_000_000,
+        seek: Duration::from_micros(20),
+        fsync: Duration::from_micros(100),
+        max_write: 256 << 10,
+    };
+
+    fn transfer(&self, len: u64) -> Duration {
+        Duration::from_nanos(len * 1_000_000_000 / self.bytes_per_second)
+    }
+
+    fn assumed_read(&self) -> Duration {
+        self.seek + self.transfer(ASSUMED_READ)
+    }
 }
 
 #[derive(Default)]
@@ -31,19 +59,27 @@ struct HeadState {
     at: Option<(PathBuf, u64)>,
 }
 
-#[derive(Clone, Default)]
-struct Head(Arc<Mutex<HeadState>>);
+#[derive(Clone)]
+struct Head {
+    state: Arc<Mutex<HeadState>>,
+    timing: Timing,
+}
 
 impl Head {
+    fn new(timing: Timing) -> Head {
+        let state = Arc::default();
+        Head { state, timing }
+    }
+
     fn with<T>(&self, change: impl FnOnce(&mut HeadState) -> T) -> T {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Moves the head over these bytes, and returns the time that takes.
     fn pass(&self, path: &Path, at: u64, len: u64) -> Duration {
         let before = self.with(|head| head.at.replace((path.to_owned(), at + len)));
         let is_next = before.is_some_and(|before| before == (path.to_owned(), at));
-        transfer(len) + if is_next { Duration::ZERO } else { SEEK }
+        self.timing.transfer(len) + self.timing.seek * u32::from(!is_next)
     }
 
     async fn occupy(&self, time: Duration) {
@@ -58,11 +94,11 @@ impl Head {
 
     async fn flush(&self) {
         self.with(|head| head.at = None);
-        self.occupy(SEEK).await;
+        self.occupy(self.timing.fsync).await;
     }
 }
 
-/// A machine whose mounted disks are hard disks. Its root disk keeps its own timing.
+/// A machine whose mounted disks are hard disks, or have another timing. Its root disk keeps its own timing.
 pub struct HardDisks {
     machine: SimMounts,
     heads: BTreeMap<PathBuf, Head>,
@@ -70,9 +106,18 @@ pub struct HardDisks {
 
 impl HardDisks {
     pub fn new(machine: SimMounts) -> HardDisks {
+        HardDisks::with_timing(machine, Timing::HARD_DISK)
+    }
+
+    pub fn with_timing(machine: SimMounts, timing: Timing) -> HardDisks {
         let mounts = machine.mounts().into_iter();
-        let heads = mounts.map(|(path, _)| (path, Head::default())).collect();
+        let heads = mounts.map(|(path, _)| (path, Head::new(timing))).collect();
         HardDisks { machine, heads }
+    }
+
+    /// Treats this directory as one disk with a timing of its own. It need not be a mount point.
+    pub fn set_timing(&mut self, dir: impl Into<PathBuf>, timing: Timing) {
+        self.heads.insert(dir.into(), Head::new(timing));
     }
 
     fn head(&self, path: &Path) -> Option<&Head> {
@@ -136,14 +181,14 @@ struct HardFile {
 
 impl File for HardFile {
     fn readable(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.head.occupy(SEEK + transfer(ASSUMED_READ)))
+        Box::pin(self.head.occupy(self.head.timing.assumed_read()))
     }
 
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         // Labels and manifests are read without a wait, as from the page cache.
         if self.path.iter().any(|name| name == "fragments") {
             let time = self.head.pass(&self.path, at, buf.len() as u64);
-            let assumed = SEEK + transfer(ASSUMED_READ);
+            let assumed = self.head.timing.assumed_read();
             self.head
                 .with(|head| head.busy_until = head.busy_until.map(|at| at + time - assumed));
         }
@@ -156,8 +201,13 @@ impl File for HardFile {
 
     fn write_at<'a>(&'a self, parts: &'a [Bytes], at: u64) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
-            let len = parts.iter().map(|part| part.len() as u64).sum();
-            self.head.occupy(self.head.pass(&self.path, at, len)).await;
+            let end = at + parts.iter().map(|part| part.len() as u64).sum::<u64>();
+            let (head, mut next) = (&self.head, at);
+            while next < end {
+                let len = head.timing.max_write.min(end - next);
+                head.occupy(head.pass(&self.path, next, len)).await;
+                next += len;
+            }
             self.file.write_at(parts, at).await
         })
     }
