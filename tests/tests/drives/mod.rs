@@ -10,6 +10,7 @@ mod growth;
 mod hard_disks;
 mod healing;
 mod identity;
+mod ingest;
 pub mod machine;
 mod misplaced;
 mod packs;
