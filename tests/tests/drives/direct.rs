@@ -8,8 +8,8 @@ use futures::future::join_all;
 use minikv_core::drives::{DriveCondition, PackLimits, SchemeChoice};
 use minikv_core::env::clock;
 use minikv_core::kv::{
-    AccountId, ClusterVersion, Conditions, KvError, Limit, NewContent, NewVersion, StageWriter,
-    VersionSelector,
+    AccountId, ClusterVersion, Conditions, KvError, Limit, Lock, NewContent, NewPart, NewVersion,
+    StageWriter, VersionSelector,
 };
 use minikv_sim::{MountHealth, run};
 use minikv_tests::cluster::drives::{CAPACITY, path};
@@ -456,6 +456,37 @@ fn long_uploads_take_turns_with_a_new_one() {
         join_all((0..17).map(upload)).await;
         assert_eq!(machine.fallbacks(), 0);
     });
+}
+
+#[test]
+fn hundred_parallel_parts_all_go_to_the_drives() {
+    const PART: u64 = 12_000;
+    for declared in [Some(PART), None] {
+        run(27, async move {
+            let machine = Machine::ready(options(6)).await;
+            let (kv, bucket, key) = (machine.node.kv(), &machine.bucket, Bytes::from("key"));
+            let upload = kv.create_upload(bucket, key.clone(), Bytes::new(), Lock::default());
+            let upload = upload.await.unwrap().id;
+            let put_part = async |number: u32| {
+                clock::sleep(Duration::from_millis(20) * number).await;
+                let stage = kv.open_direct_part_stage(bucket, key.clone(), upload, declared);
+                let mut stage = stage.await.unwrap();
+                stage.write(content(number.into(), PART)).await.unwrap();
+                clock::sleep(Duration::from_secs(5)).await;
+                let staged = NewContent::Staged(stage.finish().await.unwrap());
+                let new = NewPart {
+                    etag: "etag".to_owned(),
+                    size: PART,
+                    meta: Bytes::new(),
+                };
+                let put = kv.put_part(bucket, key.clone(), upload, number, new, staged);
+                put.await.unwrap();
+            };
+            join_all((1..=100).map(put_part)).await;
+            assert_eq!(machine.fallbacks(), 0, "declared: {declared:?}");
+            assert_eq!(machine.status().await.loose_bytes, 0);
+        });
+    }
 }
 
 #[test]
