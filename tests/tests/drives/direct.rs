@@ -502,3 +502,50 @@ fn download_reads_from_all_data_drives_at_once() {
         assert!(began.elapsed() < 5 * delay, "{:?}", began.elapsed());
     });
 }
+
+#[test]
+fn download_without_two_drives_reads_no_more_than_with_them() {
+    for failed in [[0, 1], [2, 3], [4, 5]] {
+        run(28, async move {
+            let machine = Machine::ready(options(6)).await;
+            machine.append_all(&[1]).await;
+            let read_bytes = || {
+                let drives = machine.node.drives().metrics().drives;
+                drives.iter().map(|one| one.1.read_bytes).sum::<u64>()
+            };
+            machine.set_health(&failed, MountHealth::Failing);
+            // The first download notices the failures.
+            machine.expect(&[1]).await;
+            let before = read_bytes();
+            machine.expect(&[1]).await;
+            let read = read_bytes() - before;
+            assert!((LEN..=4 * 13 * 4096).contains(&read), "{read} bytes");
+        });
+    }
+}
+
+#[test]
+fn drives_keep_reading_while_the_client_receives() {
+    run(29, async {
+        let machine = Machine::ready(options(6)).await;
+        // About a hundred cells, which is three times the read-ahead.
+        let body = content(1, 4 * LEN);
+        machine.put_direct(1, body.clone()).await.unwrap();
+        let delay = Duration::from_millis(50);
+        machine.set_health(&[0, 1, 2, 3, 4, 5], MountHealth::Slow(delay));
+        let kv = machine.node.kv();
+        let version = kv.head(&machine.bucket, b"1", &VersionSelector::Current);
+        let version = version.await.unwrap().unwrap();
+        let mut pieces = kv.content(&version, 0..4 * LEN);
+        let mut received = pieces.try_next().await.unwrap().unwrap().to_vec();
+        let mut waited = Duration::ZERO;
+        while received.len() < body.len() {
+            clock::sleep(4 * delay).await;
+            let began = clock::now();
+            received.extend_from_slice(&pieces.try_next().await.unwrap().unwrap());
+            waited += began.elapsed();
+        }
+        assert!(received == body);
+        assert_eq!(waited, Duration::ZERO);
+    });
+}
