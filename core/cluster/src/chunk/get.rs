@@ -117,7 +117,7 @@ async fn steps(
             return Err(KvError::Damaged(format!("an extent exceeds {}", at.pack.id)).into());
         }
         reader.check_available(&group, &at, &wanted).await?;
-        let decodes = reader.drives.saves_transfers_by_decoding(&at.pack);
+        let decodes = reader.drives.prefers_whole_stripes(&at.pack);
         let parts = in_stripes(parts, at.pack.layout.scheme.data());
         return Ok(Box::new(parts.map(move |(part, stripe)| {
             let start = next;

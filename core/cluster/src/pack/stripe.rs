@@ -2,6 +2,7 @@
 //!
 //! A parity fragment on this node can replace a data fragment on another one. Decoding costs less than
 //! sending, and with two of six fragments here, half of the data crosses the network instead of two thirds.
+//! And if data fragments are missing, one read of k fragments supplies all cells, instead of one for each that is missing.
 //!
 //! Always true:
 //! * a stripe is read as a whole only if the shared budget for reading ahead covers it;
@@ -89,8 +90,13 @@ pub(crate) fn in_stripes(
 }
 
 impl Drives {
+    pub(crate) fn prefers_whole_stripes(&self, pack: &StoredPack) -> bool {
+        (0..pack.layout.scheme.data()).any(|slot| self.is_likely_unreadable(pack, slot))
+            || self.saves_transfers_by_decoding(pack)
+    }
+
     /// Whether this node has a parity fragment of the pack, and another node a data fragment.
-    pub(crate) fn saves_transfers_by_decoding(&self, pack: &StoredPack) -> bool {
+    fn saves_transfers_by_decoding(&self, pack: &StoredPack) -> bool {
         let (scheme, map) = (pack.layout.scheme, self.map());
         let this = self.link.get().map(|link| link.node);
         let is_here = |slot| {
