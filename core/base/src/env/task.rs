@@ -80,6 +80,23 @@ impl<T> Future for JoinHandle<T> {
     }
 }
 
+/// Aborts a task when its result is no longer wanted.
+pub struct AbortOnDrop<T>(pub JoinHandle<T>);
+
+impl<T> Drop for AbortOnDrop<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl<T> Future for AbortOnDrop<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.get_mut().0.poll_unpin(context)
+    }
+}
+
 /// Runs `future` in the background.
 ///
 /// # Panics

@@ -12,9 +12,12 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use futures::future::{BoxFuture, poll_immediate};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
+use minikv_base::env::task::{self, AbortOnDrop};
 use minikv_base::ids::{ChunkId, PayloadId, StageId};
 use minikv_base::steps::{self, WaitStep as Waits};
 use minikv_base::types::KvError;
@@ -354,6 +357,33 @@ async fn admit(
     permit
 }
 
+/// Runs a read in a task of its own if the stream's latest read had to wait.
+///
+/// A stream polls a new read only after it has yielded the finished ones, so the drives would idle while
+/// the client receives those. A cached read is left until then, which keeps its bytes in the CPU's cache.
+fn start_if_uncached(
+    mut read: BoxFuture<'static, Result<Bytes, ReadItemError>>,
+    has_waited: Arc<AtomicBool>,
+) -> BoxFuture<'static, Result<Bytes, ReadItemError>> {
+    let starts_now = has_waited.load(Ordering::Relaxed);
+    let read = async move {
+        let cached = poll_immediate(&mut read).await;
+        has_waited.store(cached.is_none(), Ordering::Relaxed);
+        match cached {
+            Some(result) => result,
+            None => read.await,
+        }
+    };
+    if !starts_now {
+        return Box::pin(read);
+    }
+    let reading = AbortOnDrop(task::spawn(read));
+    Box::pin(async move {
+        let failed = |error| KvError::Unavailable(format!("could not read from a pack: {error}"));
+        reading.await.map_err(failed)?
+    })
+}
+
 /// Streams the bytes of these extents sequentially. `source` applies to loose frames on this node.
 pub fn content(
     drives: Arc<Drives>,
@@ -394,17 +424,24 @@ pub(crate) fn throttled_content(
                 (step, permit)
             }
         });
+    let has_waited = Arc::new(AtomicBool::new(false));
     let reads = steps.map(move |(step, permit)| {
-        let group = group.clone();
+        let (group, id) = (group.clone(), group.id);
         let _held = &pins;
+        // A stripe's memory is counted until its last cell has left the stream.
+        let stripe = match &step {
+            Ok(Step::Cell(.., cell)) => Some(cell.0.clone()),
+            _ => None,
+        };
+        let is_packed = matches!(step, Ok(Step::Packed(..) | Step::Cell(..)));
+        let read = async move { read(&group, step?, source).await };
+        let read = if is_packed {
+            start_if_uncached(Box::pin(read), has_waited.clone()).left_future()
+        } else {
+            read.right_future()
+        };
         async move {
-            // A stripe's memory is counted until its last cell has left the stream.
-            let stripe = match &step {
-                Ok(Step::Cell(.., cell)) => Some(cell.0.clone()),
-                _ => None,
-            };
-            let read = read(&group, step?, source);
-            let bytes = steps::waits(Waits::ReadContent, Some(group.id), read).await?;
+            let bytes = steps::waits(Waits::ReadContent, Some(id), read).await?;
             Ok((bytes, (permit, stripe)))
         }
     });

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use minikv_base::env::clock;
 use minikv_base::env::net::TrafficClass;
-use minikv_base::env::task::{self, JoinHandle};
+use minikv_base::env::task::{self, AbortOnDrop};
 use minikv_base::env::transit::Transit;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::replica::peers::{PeerError, PeerFailure, Peers};
@@ -157,15 +157,6 @@ impl Peers for TransportPeers {
     }
 }
 
-/// Aborts a task when its result is no longer wanted.
-struct AbortOnDrop<T>(JoinHandle<T>);
-
-impl<T> Drop for AbortOnDrop<T> {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 /// Whether a client waits for this request, and can turn to another node.
 fn seeks_leader(what: &ask::What) -> bool {
     use ask::What::{Propose, ReadIndex, ReadTerms, Rows, Touch};
@@ -199,12 +190,12 @@ impl Inner {
         };
         // In its own task, because nothing polls the reads of a download whose client has stalled.
         let inner = self.clone();
-        let mut sending = AbortOnDrop(task::spawn(async move {
+        let sending = AbortOnDrop(task::spawn(async move {
             inner
                 .transfer((to, transfer), group, request, timeout)
                 .await
         }));
-        let response = (&mut sending.0).await;
+        let response = sending.await;
         response.unwrap_or_else(|failure| Err(PeerError::other(to, failure)))
     }
 
