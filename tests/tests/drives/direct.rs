@@ -490,6 +490,32 @@ fn hundred_parallel_parts_all_go_to_the_drives() {
 }
 
 #[test]
+fn leases_that_do_not_end_delay_only_the_first_upload() {
+    for restarts in [false, true] {
+        run(30, async move {
+            let mut machine = Machine::ready(options(6)).await;
+            let (keys, mut stalled) = (machine.keys_of_one_shard(66), Vec::new());
+            for n in &keys[..64] {
+                stalled.push(machine.open(*n, Some(LEN)).await);
+            }
+            if restarts {
+                machine = Machine::start(machine.kill(), options(6)).await.unwrap();
+                machine.flush().await;
+            }
+            let mut seconds = Vec::new();
+            for n in &keys[64..] {
+                let began = clock::now();
+                machine.append_all(&[*n]).await;
+                seconds.push(began.elapsed().as_secs());
+            }
+            assert!(seconds[0] <= 31 && seconds[1] <= 1, "{seconds:?}");
+            assert!(restarts || (seconds[0] >= 30 && machine.fallbacks() == 2));
+            machine.expect(&keys[64..]).await;
+        });
+    }
+}
+
+#[test]
 fn download_reads_from_all_data_drives_at_once() {
     run(16, async {
         let machine = Machine::ready(options(6)).await;

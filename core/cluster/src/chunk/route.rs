@@ -25,10 +25,11 @@ use minikv_state::apply_result::ApplyResult;
 use minikv_state::command::{AppendedFiles, Evidence};
 use minikv_state::read::{self, StoredPack};
 use minikv_storage::drive::DriveError;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::put::{Stager, WritableStage};
 use crate::group::Group;
-use crate::pack::{Drives, MemoryShare, RunAppender, lease_command, read_back};
+use crate::pack::{Drives, LeaseTurn, MemoryShare, NoPack, RunAppender, lease_command, read_back};
 
 /// What the opener of a stage has obtained for a direct write.
 pub(crate) enum DirectPlan {
@@ -36,8 +37,9 @@ pub(crate) enum DirectPlan {
     Undecided { threshold: u64 },
     Leased {
         memory: MemoryShare,
-        pack: StoredPack,
+        pack: Box<StoredPack>,
         declared: u64,
+        turn: Option<OwnedSemaphorePermit>,
     },
 }
 
@@ -60,6 +62,8 @@ pub(crate) struct RoutedStager {
     taken: u64,
     /// Set if the body found no memory before its length was known. Above this, it is a fallback.
     missed_threshold: Option<u64>,
+    /// Makes other runs of the shard wait while this stage has a lease.
+    _turn: Option<OwnedSemaphorePermit>,
 }
 
 impl RoutedStager {
@@ -68,6 +72,7 @@ impl RoutedStager {
         drives: Arc<Drives>,
         plan: Option<DirectPlan>,
     ) -> Result<RoutedStager, KvError> {
+        let mut held_turn = None;
         let route = match plan {
             None => BodyRoute::Log,
             Some(DirectPlan::Undecided { threshold }) => BodyRoute::Undecided {
@@ -79,9 +84,11 @@ impl RoutedStager {
                 memory,
                 pack,
                 declared,
+                turn,
             }) => {
+                held_turn = turn;
                 let (drives, stage) = (drives.clone(), stager.opened().stage);
-                let appender = RunAppender::new(drives, pack, stage, Some(declared), Some(memory));
+                let appender = RunAppender::new(drives, *pack, stage, Some(declared), Some(memory));
                 BodyRoute::Drives(Box::new(appender.await?))
             }
         };
@@ -91,6 +98,7 @@ impl RoutedStager {
             route,
             taken: 0,
             missed_threshold: None,
+            _turn: held_turn,
         })
     }
 
@@ -165,13 +173,21 @@ impl RoutedStager {
             ..
         } = self.stager.opened();
         let (group, vshard, stage) = (group.clone(), *vshard, *stage);
-        if let Some(pack) = self.drives.choose_pack(&group, vshard, self.taken).await {
+        let mut turn = self.drives.lease_turn(vshard).await;
+        while let Some(waiting) = &mut turn {
+            let choice = self.drives.choose_pack(&group, vshard, self.taken).await;
+            if matches!(choice, Err(NoPack::AllLeased)) && waiting.pause().await {
+                continue;
+            }
+            let Ok(pack) = choice else { break };
             let lease = lease_command(&pack, take_lease::Stage::Existing(stage.to_row()));
             // If the outcome is unknown, the end of the stage also ends its lease.
             if let Ok(ApplyResult::Done(_)) = group.propose_idempotent(lease).await {
+                self._turn = turn.map(LeaseTurn::leased);
                 let appender = RunAppender::new(self.drives.clone(), pack, stage, None, None);
                 return Ok(BodyRoute::Drives(Box::new(appender.await?)));
             }
+            break;
         }
         self.drives.count_fallback();
         Ok(BodyRoute::Log)

@@ -25,7 +25,7 @@ use super::plan::{CommandOutcome, CommandPlan};
 use crate::chunk::put::{Extend, Stager, WritableStage, abandon, chunk_size};
 use crate::chunk::replicate::check_backlog;
 use crate::chunk::route::{DirectPlan, RoutedStager};
-use crate::pack::lease_command;
+use crate::pack::{NoPack, lease_command};
 use crate::shard::spare_stages;
 
 /// The initial reservation for a body without a declared length. It is extended as the body grows.
@@ -191,25 +191,8 @@ impl Kv {
         match (threshold, request.declared) {
             (Some(threshold), None) => direct = Some(DirectPlan::Undecided { threshold }),
             (Some(threshold), Some(declared)) if declared > threshold => {
-                let (log, began) = (&self.inner.store.log, clock::now());
-                while (!self.is_throttled() || drives.has_spare_stripe_memory())
-                    && let Some(memory) = drives.admit_run(declared).await
-                {
-                    if let Some((stage, pack)) = self.lease(plan, request, declared).await? {
-                        let leased = DirectPlan::Leased {
-                            memory,
-                            pack,
-                            declared,
-                        };
-                        return Ok((stage, Some(leased)));
-                    }
-                    drop(memory);
-                    // The log of this node says nothing about the replicas of a remote group.
-                    if plan.route.group.is_remote()
-                        || !drives.space.wait_for_drives(log, declared, began).await?
-                    {
-                        break;
-                    }
+                if let Some((stage, leased)) = self.wait_for_lease(plan, request, declared).await? {
+                    return Ok((stage, Some(leased)));
                 }
                 drives.count_fallback();
                 plan.restart_timeout();
@@ -255,27 +238,69 @@ impl Kv {
         Ok(router.spare_stages.take(router, group, plan.route.vshard))
     }
 
-    /// Opens the stage together with a lease. `None` if it has opened nothing.
+    /// Opens the stage of a large body once it has memory and a lease. `None` if it must go to the log.
+    async fn wait_for_lease(
+        &self,
+        plan: &mut CommandPlan<'_>,
+        request: &StageRequest,
+        declared: u64,
+    ) -> Result<Option<(StageId, DirectPlan)>, KvError> {
+        let (drives, log, began) = (&self.router().drives, &self.inner.store.log, clock::now());
+        let Some(mut turn) = drives.lease_turn(plan.route.vshard).await else {
+            return Ok(None);
+        };
+        while (!self.is_throttled() || drives.has_spare_stripe_memory())
+            && let Some(memory) = drives.admit_run(declared, began).await
+        {
+            let why = match self.lease(plan, request, declared).await? {
+                Ok((stage, pack)) => {
+                    let leased = DirectPlan::Leased {
+                        memory,
+                        pack: Box::new(pack),
+                        declared,
+                        turn: Some(turn.leased()),
+                    };
+                    return Ok(Some((stage, leased)));
+                }
+                Err(why) => why,
+            };
+            // The holders of the leases may need it to finish.
+            drop(memory);
+            let asks_again = match why {
+                NoPack::AllLeased => turn.pause().await,
+                // The log of this node says nothing about the replicas of a remote group.
+                NoPack::Unavailable if plan.route.group.is_remote() => false,
+                NoPack::Unavailable => drives.space.wait_for_drives(log, declared, began).await?,
+            };
+            if !asks_again {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Opens the stage together with a lease. Without a pack, it opens nothing.
     async fn lease(
         &self,
         plan: &mut CommandPlan<'_>,
         request: &StageRequest,
         len: u64,
-    ) -> Result<Option<(StageId, StoredPack)>, KvError> {
+    ) -> Result<Result<(StageId, StoredPack), NoPack>, KvError> {
         for _ in 0..LEASE_ATTEMPTS {
             let (drives, route) = (&self.router().drives, &plan.route);
-            let Some(pack) = drives.choose_pack(&route.group, route.vshard, len).await else {
-                break;
+            let pack = match drives.choose_pack(&route.group, route.vshard, len).await {
+                Ok(pack) => pack,
+                Err(why) => return Ok(Err(why)),
             };
             plan.restart_timeout();
             let open =
                 |target| lease_command(&pack, take_lease::Stage::Open(request.entry(target)));
             match plan.run(WriteKind::Ordinary, &[], open).await? {
                 CommandOutcome::StalePlacement => {}
-                opened => return Ok(Some((opened_stage(opened)?, pack))),
+                opened => return Ok(Ok((opened_stage(opened)?, pack))),
             }
         }
-        Ok(None)
+        Ok(Err(NoPack::Unavailable))
     }
 
     fn stage<'a>(

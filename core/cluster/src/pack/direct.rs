@@ -3,8 +3,8 @@
 //!
 //! Always true: a run that cannot get either goes to the log instead.
 //!
-//! Elsewhere: the memory (`stripe_memory`), writing the run (`append`), the leader's choice
-//! (`minikv-drives`).
+//! Elsewhere: the memory (`stripe_memory`), waiting for a lease (`lease_queue`), writing the run
+//! (`append`), the leader's choice (`minikv-drives`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +23,7 @@ use minikv_state::read::StoredPack;
 use parking_lot::Mutex;
 
 use super::Drives;
+use super::lease_queue::{LeaseQueues, LeaseTurn};
 use super::stripe_memory::{FIRST_STRIPE, MemoryShare, StripeMemory};
 use crate::group::Group;
 
@@ -49,11 +50,19 @@ pub struct DirectWriteCounts {
     pub fallbacks: u64,
 }
 
+/// Why a run has got no pack.
+pub(crate) enum NoPack {
+    /// Other runs hold all leases of its shard.
+    AllLeased,
+    Unavailable,
+}
+
 #[derive(Default)]
 pub(super) struct DirectWrites {
     /// With the length of the longest run that always goes to the log.
     service: OnceLock<(Weak<dyn AppendService>, u64)>,
     pub(super) memory: StripeMemory,
+    lease_queues: LeaseQueues,
     /// The length of a stripe in the pack that was offered last.
     stripe_len: AtomicU64,
     failed_drives: Mutex<BTreeMap<DriveId, Instant>>,
@@ -114,13 +123,18 @@ impl Drives {
         (self.exist() && self.cluster_cache.version() >= DIRECT_WRITES).then_some(*threshold)
     }
 
-    /// The memory for the first stripe of a run, or `None` if the wait is too long.
-    pub(crate) async fn admit_run(&self, len: u64) -> Option<MemoryShare> {
+    /// `None` if the wait is too long.
+    pub(crate) async fn lease_turn(&self, vshard: VShard) -> Option<LeaseTurn> {
+        self.direct.lease_queues.turn(vshard).await
+    }
+
+    /// The memory for the first stripe of a run, or `None` if the wait since `began` is too long.
+    pub(crate) async fn admit_run(&self, len: u64, began: Instant) -> Option<MemoryShare> {
         let stripe = self.direct.stripe_len.load(Ordering::Relaxed);
         let stripe = stripe.max(self.direct_threshold()?);
         self.direct
             .memory
-            .for_receiving(stripe.min(len), FIRST_STRIPE)
+            .for_receiving(stripe.min(len), FIRST_STRIPE.after(began.elapsed()))
             .await
     }
 
@@ -137,16 +151,16 @@ impl Drives {
         self.direct.memory.try_for_receiving(len as u64)
     }
 
-    /// An idle pack with space for `len` more bytes, or `None` if the run must go to the log.
+    /// An idle pack with space for `len` more bytes.
     pub(crate) async fn choose_pack(
         &self,
         group: &Group,
         vshard: VShard,
         len: u64,
-    ) -> Option<StoredPack> {
+    ) -> Result<StoredPack, NoPack> {
         let silent_since = self.direct.silent_leaders.lock().get(&group.id).copied();
         if silent_since.is_some_and(|since| since.elapsed() < SKIP_LEADER_FOR) {
-            return None;
+            return Err(NoPack::Unavailable);
         }
         let request = ChoosePack {
             vshard: vshard.0.into(),
@@ -154,22 +168,24 @@ impl Drives {
             avoid: self.direct.avoided(),
         };
         let offer = match clock::timeout(CHOICE_TIMEOUT, self.ask_leader(group, request)).await {
+            Ok(Ok(offer)) if offer.all_leased => return Err(NoPack::AllLeased),
             Ok(Ok(offer)) => offer,
             Ok(Err(error)) => {
                 tracing::debug!(group = %group.id, %error, "could not get a pack to append to");
-                return None;
+                return Err(NoPack::Unavailable);
             }
             Err(_) => {
                 let mut silent = self.direct.silent_leaders.lock();
                 silent.insert(group.id, clock::now());
-                return None;
+                return Err(NoPack::Unavailable);
             }
         };
-        let id = PackId::of_row(offer.pack.as_ref()).ok()?;
-        let pack = StoredPack::of_row(vshard, id, offer.row?).ok()?;
+        let offered = PackId::of_row(offer.pack.as_ref()).ok().zip(offer.row);
+        let pack = offered.and_then(|(id, row)| StoredPack::of_row(vshard, id, row).ok());
+        let pack = pack.ok_or(NoPack::Unavailable)?;
         let stripe = pack.layout.full_stripe();
         self.direct.stripe_len.store(stripe, Ordering::Relaxed);
-        Some(pack)
+        Ok(pack)
     }
 
     async fn ask_leader(&self, group: &Group, request: ChoosePack) -> Result<Offer, KvError> {

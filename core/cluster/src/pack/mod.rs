@@ -10,6 +10,7 @@
 //! | `run` | reads a run from its pack, and follows it when it moves |
 //! | `direct` | the memory and the pack for a run that bypasses the log |
 //! | `stripe_memory` | how that memory is shared |
+//! | `lease_queue` | how runs wait for the leases of a shard |
 //! | `append` | encodes such a run, and appends it to the pack |
 //! | `space` | holds back writes while packing frees space in the data directories |
 //!
@@ -20,6 +21,7 @@ mod append;
 mod blocks;
 mod direct;
 mod error;
+mod lease_queue;
 mod map;
 mod rpc;
 mod run;
@@ -40,9 +42,11 @@ use tokio::sync::Semaphore;
 pub(crate) use self::append::{RunAppender, read_back};
 use self::blocks::Hedging;
 use self::direct::DirectWrites;
-pub(crate) use self::direct::lease_command;
 pub use self::direct::{AppendService, DirectWriteCounts};
+pub(crate) use self::direct::{NoPack, lease_command};
 pub use self::error::FragmentError;
+pub(crate) use self::lease_queue::LeaseTurn;
+pub use self::lease_queue::MAX_LEASES;
 pub use self::map::DriveMap;
 use self::map::MapCache;
 pub use self::rpc::{error_answer, piece_from_wire};

@@ -21,6 +21,14 @@ pub(super) struct MemoryTimeout {
     longest: Duration,
 }
 
+impl MemoryTimeout {
+    /// For a run that has already waited this long.
+    pub(super) fn after(self, waited: Duration) -> MemoryTimeout {
+        let longest = self.longest.saturating_sub(waited);
+        MemoryTimeout { longest, ..self }
+    }
+}
+
 /// Clients usually time out after a minute.
 pub(super) const FIRST_STRIPE: MemoryTimeout = MemoryTimeout {
     usual: Duration::from_secs(2),

@@ -41,6 +41,7 @@ impl Offers {
         Offer {
             pack: Some(pack.id.to_row()),
             row: Some(pack.row.clone()),
+            all_leased: false,
         }
     }
 
@@ -113,6 +114,12 @@ impl Packer {
             Some(PackChoice::Idle(pack)) => {
                 self.check_for_lost_runs(&group, pack).await?;
                 return Ok(offer);
+            }
+            Some(PackChoice::AllLeased) => {
+                return Ok(Offer {
+                    all_leased: true,
+                    ..offer
+                });
             }
             Some(PackChoice::New(scheme, drives)) => (scheme, drives),
         };

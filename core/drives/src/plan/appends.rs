@@ -5,6 +5,7 @@
 //! * the fullest pack comes first, so that packs fill up one after the other and stay few.
 
 use minikv_base::ids::DriveId;
+use minikv_cluster::pack::MAX_LEASES;
 use minikv_state::packs::tolerance::Tolerance;
 use minikv_state::read::{AppendState, AppendablePack, StoredPack};
 use minikv_storage::erasure::Scheme;
@@ -14,13 +15,12 @@ use super::space::{DriveSpace, PackRequest, SpaceUse, fragment_len};
 use super::topology::DriveInfo;
 use super::{garbage, scheme, tasks};
 
-/// The most runs that append to the packs of one shard at once. All parts of an upload share a shard.
-pub(crate) const MAX_LEASES: usize = 64;
-
 #[derive(PartialEq, Debug)]
 pub(crate) enum PackChoice<'a> {
     Idle(&'a StoredPack),
     New(Scheme, Vec<DriveId>),
+    /// The run may wait for a lease to end.
+    AllLeased,
 }
 
 pub(crate) struct RunRequest {
@@ -39,7 +39,7 @@ pub(crate) fn choose<'a>(
 ) -> Option<PackChoice<'a>> {
     let is_taken = |one: &&AppendablePack| one.lease.is_some() || is_offered(&one.pack);
     if packs.iter().filter(is_taken).count() >= MAX_LEASES {
-        return None;
+        return Some(PackChoice::AllLeased);
     }
     let (topology, scheme) = (&space.topology, scheme::target(&space.topology)?);
     let available = space.available(SpaceUse::Tidying);

@@ -1,12 +1,14 @@
 //! Which pack a run is appended to.
 
+use minikv_cluster::pack::MAX_LEASES;
 use minikv_state::read::{AppendState, AppendablePack};
 
 use super::*;
-use crate::plan::appends::{MAX_LEASES, PackChoice, RunRequest, choose};
+use crate::plan::appends::{PackChoice, RunRequest, choose};
 use crate::plan::space::DriveSpace;
 
 const SIX: [u64; 6] = [1, 2, 3, 4, 5, 6];
+const ALL_LEASED: u64 = u64::MAX;
 
 fn idle(index: u64, text: &str, len: u64, drives: &[u64]) -> AppendablePack {
     AppendablePack {
@@ -17,7 +19,7 @@ fn idle(index: u64, text: &str, len: u64, drives: &[u64]) -> AppendablePack {
     }
 }
 
-/// The index of the chosen pack, or 0 for a new one.
+/// The index of the chosen pack, 0 for a new one, or `ALL_LEASED`.
 fn chosen(topology: &Topology, packs: &[AppendablePack], offered: u64) -> Option<u64> {
     let space = DriveSpace {
         topology: topology.clone(),
@@ -32,6 +34,7 @@ fn chosen(topology: &Topology, packs: &[AppendablePack], offered: u64) -> Option
     Some(match choice {
         PackChoice::Idle(pack) => pack.id.0.index,
         PackChoice::New(..) => 0,
+        PackChoice::AllLeased => ALL_LEASED,
     })
 }
 
@@ -84,5 +87,5 @@ fn leases_of_a_shard_are_limited() {
     });
     let leased: Vec<_> = leased.collect();
     assert_eq!(chosen(&topology, &leased[1..], 0), Some(0));
-    assert_eq!(chosen(&topology, &leased, 0), None);
+    assert_eq!(chosen(&topology, &leased, 0), Some(ALL_LEASED));
 }
