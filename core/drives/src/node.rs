@@ -332,7 +332,8 @@ impl DriveNode {
         local + self.drives().direct_write_counts().bytes
     }
 
-    /// Longer runs are written straight to the drives: 4 MiB, unless a test has smaller cells.
+    /// Longer runs are written straight to the drives: 4 MiB, unless a test has smaller cells. So are
+    /// runs of at least a quarter of this, while the log is busy.
     pub(crate) fn direct_threshold(&self) -> u64 {
         u64::from(self.limits.block_bytes) * u64::from(self.limits.cell_blocks)
     }

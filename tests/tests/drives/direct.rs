@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use minikv_core::drives::{DriveCondition, PackLimits, SchemeChoice};
 use minikv_core::env::clock;
 use minikv_core::kv::{
@@ -139,6 +139,46 @@ fn body_of_unknown_length_goes_to_the_drives_only_if_it_is_large() {
             assert_eq!(machine.status().await.loose_bytes, 8_192);
         }
     });
+}
+
+#[test]
+fn smaller_body_goes_to_the_drives_only_while_the_log_is_busy() {
+    // The threshold is 8 KiB.
+    for (memory_mib, is_busy, len, is_direct) in [
+        (16 << 10, true, 2_048, true),
+        (16 << 10, true, 8_192, true),
+        (16 << 10, true, 2_044, false),
+        (16 << 10, false, 8_192, false),
+        (256, true, 8_192, false),
+    ] {
+        run(31, async move {
+            minikv_sim::set_machine(minikv_sim::Machine {
+                memory_mib,
+                cores: 2,
+            });
+            let mut options = options(6);
+            options.limits.frame_window_bytes = 64 << 10;
+            let machine = Machine::ready(options).await;
+            machine.disks.root().set_write_rate(200_000);
+            let fill_log = async {
+                if is_busy {
+                    machine.put(1, content(1, 4 * LEN)).await.unwrap();
+                }
+            };
+            let upload = async {
+                clock::sleep(Duration::from_secs(1)).await;
+                let mut stage = machine.open(2, Some(len)).await;
+                stage.write(content(2, len)).await.unwrap();
+                let staged = NewContent::Staged(stage.finish().await.unwrap());
+                machine.claim(2, staged, len).await.unwrap();
+            };
+            join(fill_log, upload).await;
+            let counts = machine.node.drives().direct_write_counts();
+            let expected = if is_direct { len } else { 0 };
+            assert_eq!((counts.bytes, counts.fallbacks), (expected, 0), "{len}");
+            assert!(machine.get(2).await.unwrap() == content(2, len));
+        });
+    }
 }
 
 #[test]

@@ -6,6 +6,8 @@
 //!                                                                       │ one fails
 //!   small, or no lease ──────────────────> log <── read back ───────────┘
 //! ```
+//! A body of 1 to 4 MiB counts as large while the log is busy (`pack::overflow`).
+//!
 //! Always true:
 //! * a body is claimed from one place: all of a pack's drives, or a majority of the logs;
 //! * an upload survives the failure of a drive, as long as k drives can be read and the log has space.
@@ -18,6 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{Stream, TryStreamExt, stream};
+use minikv_base::env::clock;
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::{KvError, Refusal, Staged};
 use minikv_proto::append::take_lease;
@@ -273,8 +276,12 @@ impl RoutedStager {
                 // An empty body has no run to claim.
                 BodyRoute::Drives(_) if run.len == 0 => self.route = BodyRoute::Log,
                 BodyRoute::Drives(appender) => {
+                    let began = clock::now();
                     match steps::waits(WaitStep::Stage, group, appender.finish(&run)).await {
-                        Ok(files) => self.route = BodyRoute::Appended(files),
+                        Ok(files) => {
+                            self.drives.note_finished_run(run.len, began.elapsed());
+                            self.route = BodyRoute::Appended(files);
+                        }
                         Err(error) => self.leave_drives(error).await?,
                     }
                 }

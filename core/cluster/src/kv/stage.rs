@@ -197,12 +197,20 @@ impl Kv {
                 drives.count_fallback();
                 plan.restart_timeout();
             }
-            _ if self.inner.is_clustered && request.may_use_spare() => {
-                if let Some(stage) = self.take_spare_stage(plan)? {
-                    return Ok((stage, None));
+            (Some(_), Some(declared)) if !plan.route.group.is_remote() => {
+                if let Some((stage, leased)) = self.overflow(plan, request, declared).await? {
+                    return Ok((stage, Some(leased)));
                 }
             }
             _ => {}
+        }
+        let is_large = threshold.is_some_and(|most| request.declared > Some(most));
+        if self.inner.is_clustered
+            && !is_large
+            && request.may_use_spare()
+            && let Some(stage) = self.take_spare_stage(plan)?
+        {
+            return Ok((stage, None));
         }
         let open = |target| Body::OpenStage(request.entry(target));
         let opened = plan.run(WriteKind::Ordinary, &[], open).await?;
@@ -277,6 +285,30 @@ impl Kv {
             }
         }
         Ok(None)
+    }
+
+    /// Opens the stage of a smaller body with a lease, if the log is busy and the drives are not.
+    async fn overflow(
+        &self,
+        plan: &mut CommandPlan<'_>,
+        request: &StageRequest,
+        declared: u64,
+    ) -> Result<Option<(StageId, DirectPlan)>, KvError> {
+        let (drives, log) = (&self.router().drives, &self.inner.store.log);
+        let Some(memory) = drives.admit_overflow(log, declared) else {
+            return Ok(None);
+        };
+        let Ok((stage, pack)) = self.lease(plan, request, declared).await? else {
+            plan.restart_timeout();
+            return Ok(None);
+        };
+        let leased = DirectPlan::Leased {
+            memory,
+            pack: Box::new(pack),
+            declared,
+            turn: None,
+        };
+        Ok(Some((stage, leased)))
     }
 
     /// Opens the stage together with a lease. Without a pack, it opens nothing.

@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 
 use super::Drives;
 use super::lease_queue::{LeaseQueues, LeaseTurn};
+use super::overflow::Overflow;
 use super::stripe_memory::{FIRST_STRIPE, MemoryShare, StripeMemory};
 use crate::group::Group;
 
@@ -59,10 +60,11 @@ pub(crate) enum NoPack {
 
 #[derive(Default)]
 pub(super) struct DirectWrites {
-    /// With the length of the longest run that always goes to the log.
+    /// With the length of the longest run that normally goes to the log.
     service: OnceLock<(Weak<dyn AppendService>, u64)>,
     pub(super) memory: StripeMemory,
     lease_queues: LeaseQueues,
+    pub(super) overflow: Mutex<Overflow>,
     /// The length of a stripe in the pack that was offered last.
     stripe_len: AtomicU64,
     failed_drives: Mutex<BTreeMap<DriveId, Instant>>,

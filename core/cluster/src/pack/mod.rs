@@ -11,6 +11,7 @@
 //! | `direct` | the memory and the pack for a run that bypasses the log |
 //! | `stripe_memory` | how that memory is shared |
 //! | `lease_queue` | how runs wait for the leases of a shard |
+//! | `overflow` | which smaller bodies bypass a busy log |
 //! | `append` | encodes such a run, and appends it to the pack |
 //! | `space` | holds back writes while packing frees space in the data directories |
 //!
@@ -23,6 +24,7 @@ mod direct;
 mod error;
 mod lease_queue;
 mod map;
+mod overflow;
 mod rpc;
 mod run;
 mod space;

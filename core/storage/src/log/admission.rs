@@ -57,6 +57,12 @@ impl LogAdmission {
         LogAdmission::take(&self.streams[stream.at()], bytes).await
     }
 
+    /// Whether `admit` would wait.
+    pub(super) fn is_full(&self, stream: Stream, bytes: u64) -> bool {
+        let (semaphore, all) = &self.streams[stream.at()];
+        (semaphore.available_permits() as u64) < bytes.min(u64::from(*all))
+    }
+
     /// Waits until a command of this size may be routed to its leader.
     pub(super) async fn admit_command(&self, bytes: usize) -> Result<Permit, LogError> {
         LogAdmission::take(&self.commands, bytes).await

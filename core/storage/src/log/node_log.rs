@@ -398,6 +398,12 @@ impl Log {
         self.shared.admission.admit(stream, bytes).await
     }
 
+    /// Whether frames of this many bytes would have to wait for `admit`.
+    #[doc(hidden)]
+    pub fn is_blob_queue_full(&self, bytes: u64) -> bool {
+        self.shared.admission.is_full(Stream::Blob, bytes)
+    }
+
     /// Waits until a command of this size may be routed to its group's leader, on any node. This is
     /// not a permit for this node's log. Hold it until the command has a result.
     pub async fn admit_command(&self, bytes: usize) -> Result<Permit, LogError> {
