@@ -63,6 +63,14 @@ pub(super) fn is_sstable(path: &Path) -> bool {
     name_parts(path).1 == "run"
 }
 
+/// Which leg a file is read from first, modulo their number. The segments of the blob stream take turns, so that
+/// packing and downloads use all legs.
+pub(super) fn preferred_leg(path: &Path) -> usize {
+    let number = name_parts(path).0.strip_prefix("blob-");
+    let number = number.and_then(|number| number.parse::<usize>().ok());
+    number.map_or(0, |number| number.saturating_sub(1))
+}
+
 /// Whether the file holds keys, so that using a damaged copy would do lasting harm.
 pub(super) fn holds_keys(path: &Path) -> bool {
     KEY_FILES.iter().any(|name| path == Path::new(name))

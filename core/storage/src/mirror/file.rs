@@ -1,4 +1,5 @@
-//! An open file of a mirror. Changes go to all legs in parallel, and reads to the first leg that works.
+//! An open file of a mirror. Changes go to all legs in parallel, and reads to the first leg that works, starting
+//! with the one that the file prefers.
 //!
 //! Always true:
 //! * writes to one file happen one at a time, so all legs see them in the same order;
@@ -37,6 +38,7 @@ pub(super) struct Inode {
     /// Held while the length is set.
     pub resizing: Mutex<()>,
     is_sstable: bool,
+    preferred_leg: usize,
     state: Mutex<InodeState>,
 }
 
@@ -103,6 +105,7 @@ impl Inode {
             writing: tokio::sync::Mutex::default(),
             resizing: Mutex::default(),
             is_sstable: evidence::is_sstable(path),
+            preferred_leg: evidence::preferred_leg(path),
             state: Mutex::new(InodeState {
                 path: Some(path.to_owned()),
                 ..InodeState::default()
@@ -245,6 +248,14 @@ impl MirroredFile {
         self.among(self.mirror.in_sync())
     }
 
+    /// Which of `count` legs is read first. A read-only mirror was not reconciled, and has its best leg in front.
+    fn first_leg(&self, count: usize) -> usize {
+        let preferred = self.inode.preferred_leg.checked_rem(count);
+        preferred
+            .filter(|_| !self.mirror.options.read_only)
+            .unwrap_or(0)
+    }
+
     fn writers(&self) -> io::Result<Targets> {
         self.mirror.check_writable()?;
         Ok(self.among(self.mirror.targets()))
@@ -285,7 +296,9 @@ impl MirroredFile {
         &self,
         query: impl Fn(&dyn File) -> io::Result<T> + Copy + Send + 'static,
     ) -> io::Result<(T, Vec<DriveId>)> {
-        let legs = self.readers().legs;
+        let mut legs = self.readers().legs;
+        let first = self.first_leg(legs.len());
+        legs.rotate_left(first);
         let mut error = io::Error::other("the mirror is closed, or no leg has this file any more");
         let mut failed = Vec::new();
         for (number, leg) in legs.iter().enumerate() {
@@ -563,7 +576,11 @@ impl File for MirroredFile {
     }
 
     fn try_read_at(&self, buf: &mut [u8], at: u64) -> Option<io::Result<usize>> {
-        let file = self.mirror.state.lock().legs.first()?.file(self.handle)?;
+        let file = {
+            let state = self.mirror.state.lock();
+            let first = self.first_leg(state.legs.len());
+            state.legs.get(first)?.file(self.handle)?
+        };
         // After an error, `read_at` tries the other legs.
         let read = file.try_read_at(buf, at)?.ok()?;
         // `read_at` returns this count, and may be short only at the end of the file.

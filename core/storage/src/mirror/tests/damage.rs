@@ -282,3 +282,30 @@ fn leftover_that_does_not_fit_takes_the_space_of_the_ballast() {
         assert_equal_legs(&machine, &*open(&machine, 2).await, 2);
     });
 }
+
+#[test]
+fn blob_segments_are_read_from_the_legs_in_turn() {
+    for is_cold in [false, true] {
+        run(1, async move {
+            let machine = machine(3);
+            let mirror = open(&machine, 3).await;
+            let mut sources = Vec::new();
+            for name in ["blob-1", "blob-2", "blob-3", "blob-4", "meta-2"] {
+                let file = create(&mirror, &format!("{name}.seg"));
+                write(&*file, &[0], 0).await.unwrap();
+                file.sync_data().await.unwrap();
+                // Each copy holds the position of its leg.
+                for (position, drive) in (0..).zip(mirror.status().in_sync()) {
+                    let disk = machine.disk(drive).unwrap();
+                    let path = format!("/mirror/data/{name}.seg");
+                    disk.overwrite(path, 0, &[position]).unwrap();
+                    disk.set_cold(is_cold);
+                }
+                let mut byte = [9];
+                file.read_at(&mut byte, 0).unwrap();
+                sources.push(byte[0]);
+            }
+            assert_eq!(sources, [0, 1, 2, 0, 0]);
+        });
+    }
+}
