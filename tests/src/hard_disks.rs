@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use minikv_core::env::disk::{DirEntry, DirLock, Disk, File, Open, Space};
 use minikv_sim::SimMounts;
 
 pub const BYTES_PER_SECOND: u64 = 150_000_000;
-/// A read must wait before its offset and length are known. It is corrected afterwards.
+/// For a read that waits before its offset and length are known. It is corrected afterwards.
 const ASSUMED_READ: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug)]
@@ -132,7 +133,12 @@ impl Disk for HardDisks {
             return Ok(file);
         };
         let path = path.to_owned();
-        Ok(Arc::new(HardFile { file, path, head }))
+        Ok(Arc::new(HardFile {
+            file,
+            path,
+            head,
+            has_waited: AtomicBool::new(false),
+        }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -177,6 +183,8 @@ struct HardFile {
     file: Arc<dyn File>,
     path: PathBuf,
     head: Head,
+    /// The next read has already taken its exact time.
+    has_waited: AtomicBool,
 }
 
 impl File for HardFile {
@@ -184,9 +192,17 @@ impl File for HardFile {
         Box::pin(self.head.occupy(self.head.timing.assumed_read()))
     }
 
+    fn readable_at(&self, at: u64, len: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.head.occupy(self.head.pass(&self.path, at, len)).await;
+            self.has_waited.store(true, Ordering::Relaxed);
+        })
+    }
+
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        let has_waited = self.has_waited.swap(false, Ordering::Relaxed);
         // Labels and manifests are read without a wait, as from the page cache.
-        if self.path.iter().any(|name| name == "fragments") {
+        if !has_waited && self.path.iter().any(|name| name == "fragments") {
             let time = self.head.pass(&self.path, at, buf.len() as u64);
             let assumed = self.head.timing.assumed_read();
             self.head

@@ -164,7 +164,7 @@ impl Drive {
                         file
                     }
                 };
-                file.readable().await;
+                file.readable_at(read.offset, len).await;
                 let result = file.read_at(&mut buffer, read.offset);
                 read.check(&buffer, result)
             };

@@ -159,6 +159,11 @@ pub trait File: Send + Sync + 'static {
     fn readable(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
+    /// Like `readable`, directly before a read of these bytes, whose time may depend on them.
+    #[doc(hidden)]
+    fn readable_at(&self, _at: u64, _len: u64) -> BoxFuture<'_, ()> {
+        self.readable()
+    }
     /// Writes all parts consecutively, starting at `at`, with vectored writes.
     fn write_at<'a>(&'a self, parts: &'a [Bytes], at: u64) -> BoxFuture<'a, io::Result<()>>;
     /// fdatasync.
