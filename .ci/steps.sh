@@ -67,7 +67,7 @@ step_seeds() {
 step faults background 7 simulator
 step_faults() {
   simulation_tests --ignored --skip simulate:: --skip standby::crashes:: --skip lost_files::cluster::every_lost_file \
-    --skip drives::hard_disks:: --skip drives::ingest:: --skip drives::disk_sleep::
+    --skip drives::hard_disks:: --skip drives::ingest:: --skip drives::disk_sleep:: --skip drives::rebuild_speed::
 }
 
 # The models behind exactly-once commands, quotas, TTLs and transactions.

@@ -15,6 +15,7 @@ pub mod machine;
 mod misplaced;
 mod packs;
 mod random_faults;
+mod rebuild_speed;
 mod recovery;
 mod small_objects;
 mod snapshots;
