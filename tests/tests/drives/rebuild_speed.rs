@@ -181,13 +181,15 @@ async fn measure(drives: usize, memory_mib: u64) -> (f64, f64) {
 #[test]
 #[ignore = "slow"]
 fn twelve_hard_disks_rebuild_beside_clients() {
-    run(1, measure(12, 16 << 10));
-    run(1, measure(12, 128));
+    let (rate, slowdown) = run(1, measure(12, 16 << 10));
+    let (_, small_slowdown) = run(1, measure(12, 128));
+    assert!(rate >= 50.0 && slowdown.max(small_slowdown) <= 3.0);
 }
 
 /// The disks take about 6 GB of memory.
 #[test]
 #[ignore = "slow"]
 fn sixty_hard_disks_rebuild_beside_clients() {
-    run(1, measure(60, 16 << 10));
+    let (rate, slowdown) = run(1, measure(60, 16 << 10));
+    assert!(rate >= 200.0 && slowdown <= 3.0);
 }

@@ -116,7 +116,8 @@ pub(super) fn payload_of(pack: &StoredPack, slot: usize, mut blocks: Buffer) -> 
 
 impl Drives {
     /// Whether this node has reason to expect that a read of the slot's file fails. Does no I/O.
-    pub(super) fn is_likely_unreadable(&self, pack: &StoredPack, slot: usize) -> bool {
+    #[doc(hidden)]
+    pub fn is_likely_unreadable(&self, pack: &StoredPack, slot: usize) -> bool {
         pack.file(slot).is_none_or(|(drive, _)| {
             let is_ours = self.map().node_of(drive) == self.link.get().map(|link| link.node);
             (is_ours && self.local(drive).is_none()) || self.hedging.is_avoided(pack, slot)
@@ -187,6 +188,25 @@ impl Drives {
         }
     }
 
+    /// Reads a slot's own file, and gives up when `read_blocks` would begin to decode it.
+    #[doc(hidden)]
+    pub async fn read_unless_slow(
+        &self,
+        pack: &StoredPack,
+        slot: usize,
+        blocks: &Range<u64>,
+    ) -> Result<Buffer, FragmentError> {
+        let direct = pin!(self.read_slot(pack, slot, blocks));
+        let slow = pin!(self.hedging.permit(pack, slot, self.link_delay(pack, slot)));
+        if let Either::Left((read, _)) = select(direct, slow).await {
+            return read;
+        }
+        self.hedging.avoid(pack, slot);
+        Err(FragmentError::Unavailable(format!(
+            "the drive of fragment {slot} is slow"
+        )))
+    }
+
     async fn read_slot(
         &self,
         pack: &StoredPack,
@@ -212,23 +232,35 @@ impl Drives {
     ) -> BoxFuture<'a, Result<Buffer, FragmentError>> {
         Box::pin(async move {
             let (present, inputs) = self.read_others(pack, Some(slot), &blocks).await?;
-            let decoder = Codec::new(pack.layout.scheme).decoder(&present, &[slot]);
-            let decoder =
-                decoder.ok_or_else(|| FragmentError::Damaged("invalid slot".to_owned()))?;
-            let range = pack.layout.file_range(&blocks);
-            let mut decoded = READ_BUFFERS.take((range.end - range.start) as usize);
-            let inputs: Vec<&[u8]> = inputs.iter().map(Buffer::as_ref).collect();
-            // The checksums are decoded along with the payload, and then replaced.
-            decoder.decode(&inputs, &mut [&mut decoded]);
-            let checksums = SlotBlocks {
-                pack: pack.id,
-                slot: slot as u8,
-                block_bytes: pack.layout.block_bytes(),
-            };
-            checksums.stamp(range.start, &mut decoded);
-            self.degraded_reads.fetch_add(1, Ordering::Relaxed);
-            Ok(decoded)
+            self.decode_blocks(pack, slot, &blocks, &present, &inputs)
         })
+    }
+
+    /// Computes blocks of a slot from the same blocks of the k slots in `present`.
+    #[doc(hidden)]
+    pub fn decode_blocks(
+        &self,
+        pack: &StoredPack,
+        slot: usize,
+        blocks: &Range<u64>,
+        present: &[usize],
+        inputs: &[Buffer],
+    ) -> Result<Buffer, FragmentError> {
+        let decoder = Codec::new(pack.layout.scheme).decoder(present, &[slot]);
+        let decoder = decoder.ok_or_else(|| FragmentError::Damaged("invalid slot".to_owned()))?;
+        let range = pack.layout.file_range(blocks);
+        let mut decoded = READ_BUFFERS.take((range.end - range.start) as usize);
+        let inputs: Vec<&[u8]> = inputs.iter().map(Buffer::as_ref).collect();
+        // The checksums are decoded along with the payload, and then replaced.
+        decoder.decode(&inputs, &mut [&mut decoded]);
+        let checksums = SlotBlocks {
+            pack: pack.id,
+            slot: slot as u8,
+            block_bytes: pack.layout.block_bytes(),
+        };
+        checksums.stamp(range.start, &mut decoded);
+        self.degraded_reads.fetch_add(1, Ordering::Relaxed);
+        Ok(decoded)
     }
 
     /// The payload of these blocks in every data slot, decoded from the nearest k fragments.

@@ -10,13 +10,12 @@
 //! copy then continues without it. Neither clients nor a dead replica can therefore stop repair.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 
 const IDLE_BYTES: u32 = 8 << 20;
 const BUSY_BYTES: u32 = 1 << 20;
@@ -50,27 +49,19 @@ impl ClientLoad {
 
 pub struct RepairBudget {
     shares: Semaphore,
-    load: Arc<ClientLoad>,
+    load: ClientLoad,
 }
 
 impl Default for RepairBudget {
     fn default() -> RepairBudget {
         RepairBudget {
             shares: Semaphore::new(IDLE_BYTES as usize),
-            load: Arc::default(),
+            load: ClientLoad::default(),
         }
     }
 }
 
 impl RepairBudget {
-    /// A separate budget that follows the same load, for copies to another disk.
-    pub fn for_other_disk(&self) -> RepairBudget {
-        RepairBudget {
-            load: self.load.clone(),
-            ..RepairBudget::default()
-        }
-    }
-
     /// Records that this node is doing work for a client.
     pub(crate) fn note_request(&self) {
         // On a busy node most calls only read, so cores do not contend for the cache line.
@@ -79,48 +70,26 @@ impl RepairBudget {
         }
     }
 
-    /// Runs `copy` once it is its turn.
-    pub async fn run<T>(&self, bytes: u32, copy: impl Future<Output = T>) -> T {
-        self.turn(bytes).await.run(1, copy).await
+    /// Whether clients are active enough that copies with a pace of their own should yield too.
+    #[doc(hidden)]
+    pub fn has_clients(&self) -> bool {
+        self.load.level() >= FULL_LOAD / 2
     }
 
-    /// Waits for a turn to run copies of up to `bytes` each, one after another.
-    #[doc(hidden)]
-    pub async fn turn(&self, bytes: u32) -> RepairTurn<'_> {
+    /// Runs `copy` once it is its turn.
+    pub async fn run<T>(&self, bytes: u32, copy: impl Future<Output = T>) -> T {
         let load = self.load.level();
         let weight = (IDLE_BYTES / BUSY_BYTES * load / FULL_LOAD).max(1);
         let share = bytes.saturating_mul(weight).min(IDLE_BYTES);
         // The semaphore is never closed.
         let share = self.shares.acquire_many(share).await.ok();
-        RepairTurn { share, load }
-    }
-}
-
-pub struct RepairTurn<'a> {
-    share: Option<SemaphorePermit<'a>>,
-    load: u32,
-}
-
-impl RepairTurn<'_> {
-    pub fn has_clients(&self) -> bool {
-        self.load >= FULL_LOAD / 2
-    }
-
-    /// Whether a slow copy has ended the turn.
-    pub fn has_expired(&self) -> bool {
-        self.share.is_none()
-    }
-
-    /// Under full load, the pause is `pause_factor` times as long as the copy.
-    pub async fn run<T>(&mut self, pause_factor: u32, copy: impl Future<Output = T>) -> T {
         let (mut copy, began) = (pin!(copy), clock::now());
         let Ok(result) = clock::timeout(MAX_HOLD, &mut copy).await else {
-            self.share = None;
+            drop(share);
             return copy.await;
         };
         let took = began.elapsed();
-        let pause =
-            (took * pause_factor * self.load / FULL_LOAD).min(MAX_HOLD.saturating_sub(took));
+        let pause = (took * load / FULL_LOAD).min(MAX_HOLD.saturating_sub(took));
         if !pause.is_zero() {
             clock::sleep(pause).await;
         }
@@ -148,12 +117,12 @@ mod tests {
     fn repair_follows_the_client_load() {
         minikv_sim::run(1, async {
             let node = RepairBudget::default();
-            let drive = node.for_other_disk();
             for (requests, copy_times) in [(0, 2), (1000, 32), (FULL_LOAD / 2, 12), (0, 2)] {
                 clock::sleep(WINDOW).await;
                 (0..requests).for_each(|_| node.note_request());
-                let both = join_all([total(&node, QUICK), total(&drive, QUICK)]).await;
-                assert_eq!(both, [copy_times * QUICK; 2], "{requests} requests");
+                let took = total(&node, QUICK).await;
+                assert_eq!(took, copy_times * QUICK, "{requests} requests");
+                assert_eq!(node.has_clients(), requests > 0);
             }
         });
     }

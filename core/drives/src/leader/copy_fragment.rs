@@ -1,127 +1,229 @@
-//! Copies one fragment to a new file, at a pace that leaves the drives and cores to clients.
+//! Copies one fragment to a new file, in steps of a few MiB.
 //!
+//! ```text
+//!   reserve memory ── read the fragment, or the k others whose disks are least busy ── decode ── write
+//! ```
 //! Always true: a file is completed only if its blocks have the checksum that the row records.
 //!
-//! Elsewhere: the entries before and after the copy (`moves`), decoding (`cluster::pack::blocks`).
+//! Elsewhere: the entries before and after the copy (`moves`), its share of the disks (`copy_pace`).
+
+use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
-use futures::future::try_join;
+use futures::future::try_join_all;
+use minikv_base::buffers::Buffer;
+use minikv_base::env::clock;
 use minikv_base::ids::DriveId;
 use minikv_base::types::KvError;
-use minikv_cluster::pack::Drives;
+use minikv_cluster::pack::{Drives, FragmentError};
 use minikv_cluster::store::repair_budget::RepairBudget;
 use minikv_state::read::StoredPack;
 use minikv_storage::drive::FragmentName;
 
+use super::copy_pace::{CopyPace, DiskTurn};
 use crate::node::drive_failed;
+use crate::plan::health;
+use crate::plan::topology::{DriveInfo, Topology};
 
-/// The approximate size of the longest read.
-const STEP_BYTES: u32 = 1 << 20;
-/// A client's request may have to wait for a step, so steps are shorter while there are clients.
-const SHORT_STEP_BYTES: u32 = 128 << 10;
-/// A hard disk seeks each time another copy has its turn.
-const TURN_BYTES: u64 = 4 << 20;
-
-struct FragmentCopy<'a> {
-    drives: &'a Drives,
-    pack: &'a StoredPack,
-    to: (DriveId, FragmentName),
-    digest: Digest,
-    next_block: u64,
-    /// The blocks that were read last.
-    unwritten: Bytes,
-    written: u64,
+pub(super) struct FragmentCopy<'a> {
+    pub drives: &'a Arc<Drives>,
+    pub pace: &'a CopyPace,
+    pub topology: &'a Topology,
+    pub pack: &'a StoredPack,
+    pub to: (DriveId, FragmentName),
+    /// The node's load, unless the copy is too urgent to pause for clients.
+    pub clients: Option<&'a RepairBudget>,
 }
 
-/// Writes a slot's new file, and returns the checksum of its blocks.
-pub(super) async fn copy_fragment(
-    drives: &Drives,
-    pack: &StoredPack,
-    to: (DriveId, FragmentName),
-    trailer: &Bytes,
-    budget: Option<&RepairBudget>,
-) -> Result<u64, KvError> {
-    let mut copy = FragmentCopy {
-        drives,
-        pack,
-        to,
-        digest: Digest::new(CrcAlgorithm::Crc64Nvme),
-        next_block: 0,
-        unwritten: Bytes::new(),
-        written: 0,
-    };
-    let share = pack.file_len().min(STEP_BYTES.into()) as u32;
-    // Short steps would only waste the seeks of a disk that is this slow.
-    let mut was_slow = false;
-    while !copy.is_done() {
-        let Some(budget) = budget else {
-            copy.step(STEP_BYTES).await?;
-            continue;
-        };
-        let (mut turn, end) = (budget.turn(share).await, copy.written + TURN_BYTES);
-        let (bytes, pause_factor) = if turn.has_clients() && !was_slow {
-            (SHORT_STEP_BYTES, 2)
-        } else {
-            (STEP_BYTES, 1)
-        };
-        while copy.written < end && !copy.is_done() && !turn.has_expired() {
-            turn.run(pause_factor, copy.step(bytes)).await?;
-        }
-        was_slow = turn.has_expired();
-    }
-    copy.write(trailer.clone()).await?;
-    Ok(copy.digest.finalize())
+/// What the earlier steps of a copy have left.
+struct CopyState {
+    digest: Digest,
+    /// The slots in which a read has found damage.
+    damaged: Vec<usize>,
 }
 
 impl FragmentCopy<'_> {
-    fn is_done(&self) -> bool {
-        self.written == self.pack.layout.body_len()
+    /// Writes the new file, and returns the checksum of its blocks.
+    pub(super) async fn run(&self, trailer: &Bytes) -> Result<u64, KvError> {
+        let layout = self.pack.layout;
+        let unknown = || KvError::Unavailable("the new drive of a fragment is unknown".to_owned());
+        let destination = self.topology.drives.get(&self.to.0).ok_or_else(unknown)?;
+        let mut state = CopyState {
+            digest: Digest::new(CrcAlgorithm::Crc64Nvme),
+            damaged: Vec::new(),
+        };
+        let mut unread = layout.block_ranges();
+        loop {
+            let count = self.pace.requests_per_turn(layout.scheme.data() + 1);
+            let reads = Vec::from_iter(unread.by_ref().take(count));
+            let Some((first, last)) = reads.first().zip(reads.last()) else {
+                break;
+            };
+            let (range, began) = (layout.file_range(&(first.start..last.end)), clock::now());
+            let len = range.end - range.start;
+            let copied = self.step(&mut state, &reads, range, destination).await;
+            self.pace.note_step(len, began.elapsed());
+            copied?;
+        }
+        if !trailer.is_empty() {
+            let write = self.write(layout.body_len(), trailer.clone());
+            self.turn(destination).run(write).await?;
+        }
+        Ok(state.digest.finalize())
     }
 
-    /// Reads up to `bytes` while it writes what the previous step has read.
-    async fn step(&mut self, bytes: u32) -> Result<(), KvError> {
-        let (layout, slot) = (self.pack.layout, usize::from(self.to.1.slot));
-        let longest = layout.block_ranges().next().map_or(1, |blocks| blocks.end);
-        let count = u64::from(bytes / layout.block_bytes()).clamp(1, longest);
-        let blocks = self.next_block..layout.blocks().min(self.next_block + count);
-        self.next_block = blocks.end;
-        // Before the file is complete, because a recovery may adopt any complete file.
-        if blocks.is_empty() {
-            self.require_original(slot)?;
+    fn slot(&self) -> usize {
+        self.to.1.slot.into()
+    }
+
+    fn turn(&self, drive: &DriveInfo) -> DiskTurn {
+        let yields = self.clients.is_some_and(RepairBudget::has_clients);
+        self.pace.turn(drive, yields)
+    }
+
+    /// Copies the blocks of `reads`, which are this range of the file.
+    async fn step(
+        &self,
+        state: &mut CopyState,
+        reads: &[Range<u64>],
+        range: Range<u64>,
+        destination: &DriveInfo,
+    ) -> Result<(), KvError> {
+        let data = self.pack.layout.scheme.data();
+        let buffers = (range.end - range.start) * (data as u64 + 1);
+        let mut memory = self.pace.reserve(buffers).await;
+        let pieces = self.read(reads, &mut state.damaged).await;
+        #[allow(unused_mut, reason = "a planted bug changes it")]
+        let mut pieces = pieces.map_err(drive_failed)?;
+        minikv_base::planted!("rebuilt-fragment-not-compared" => pieces[0][0] ^= 1);
+        // Another step can use the memory of the inputs while this one writes.
+        if let Some(memory) = &mut memory {
+            let inputs = memory.num_permits() * data / (data + 1);
+            drop(memory.split(inputs));
         }
-        let read = async {
-            if blocks.is_empty() {
-                return Ok(Bytes::new());
-            }
-            let read = self.drives.read_blocks(self.pack, slot, blocks).await;
-            #[allow(unused_mut, reason = "a planted bug changes it")]
-            let mut read = read.map_err(drive_failed)?;
-            minikv_base::planted!("rebuilt-fragment-not-compared" => read[0] ^= 1);
-            Ok(Bytes::from(read))
-        };
-        let ((), read) = try_join(self.write(self.unwritten.clone()), read).await?;
-        self.digest.update(&read);
-        self.written += std::mem::replace(&mut self.unwritten, read).len() as u64;
+        for piece in &pieces {
+            state.digest.update(piece);
+        }
+        // Before the file is complete, because a recovery may adopt any complete file.
+        if range.end == self.pack.layout.body_len() {
+            self.require_original(state.digest.finalize())?;
+        }
+        let (mut turn, mut offset) = (self.turn(destination), range.start);
+        for piece in pieces {
+            let len = piece.len() as u64;
+            turn.run(self.write(offset, piece.into())).await?;
+            offset += len;
+        }
         Ok(())
     }
 
-    async fn write(&self, bytes: Bytes) -> Result<(), KvError> {
-        if bytes.is_empty() {
-            return Ok(());
+    async fn read(
+        &self,
+        reads: &[Range<u64>],
+        damaged: &mut Vec<usize>,
+    ) -> Result<Vec<Buffer>, FragmentError> {
+        for _ in 0..=self.pack.layout.scheme.parity() {
+            let Some(sources) = self.sources(damaged) else {
+                break;
+            };
+            let (mut slots, mut turns) = (Vec::new(), Vec::new());
+            for (slot, drive) in sources {
+                slots.push(slot);
+                turns.push(self.read_source(self.turn(drive), slot, reads));
+            }
+            match try_join_all(turns).await {
+                Ok(inputs) => return self.decode(slots, reads.to_vec(), inputs).await,
+                Err((slot, FragmentError::Damaged(_))) => damaged.push(slot),
+                // Its drive is avoided for a while.
+                Err((_, FragmentError::Unavailable(_))) => {}
+                Err((_, FragmentError::Busy(_))) => break,
+            }
         }
-        let file_len = self.pack.file_len();
-        let written = self.drives.write(self.to, file_len, self.written, bytes);
+        // This waits for slow drives, uses the intact blocks of damaged files, and names every cause.
+        let mut pieces = Vec::new();
+        for blocks in reads {
+            let read = self
+                .drives
+                .read_blocks(self.pack, self.slot(), blocks.clone());
+            pieces.push(read.await?);
+        }
+        Ok(pieces)
+    }
+
+    /// The slots to read, and their drives: the fragment itself, or k others. `None` if too few work.
+    fn sources(&self, damaged: &[usize]) -> Option<Vec<(usize, &DriveInfo)>> {
+        let (pack, scheme) = (self.pack, self.pack.layout.scheme);
+        let usable = (0..scheme.width())
+            .filter(|slot| {
+                !damaged.contains(slot) && !self.drives.is_likely_unreadable(pack, *slot)
+            })
+            .filter_map(|slot| Some((slot, health::readable(self.topology, pack, slot)?)));
+        let mut usable = Vec::from_iter(usable);
+        if let Some(own) = usable.iter().find(|(slot, _)| *slot == self.slot()) {
+            return Some(vec![*own]);
+        }
+        usable.sort_by_cached_key(|(_, drive)| {
+            let is_remote = self.drives.local(drive.id).is_none();
+            (is_remote, self.pace.demand(drive))
+        });
+        usable.get(..scheme.data()).map(<[_]>::to_vec)
+    }
+
+    /// Reads a slot's file in one turn of its disk. An error comes with the slot.
+    async fn read_source(
+        &self,
+        mut turn: DiskTurn,
+        slot: usize,
+        reads: &[Range<u64>],
+    ) -> Result<Vec<Buffer>, (usize, FragmentError)> {
+        let mut pieces = Vec::new();
+        for blocks in reads {
+            let read = self.drives.read_unless_slow(self.pack, slot, blocks);
+            pieces.push(turn.run(read).await.map_err(|error| (slot, error))?);
+        }
+        Ok(pieces)
+    }
+
+    /// `inputs` has one buffer for each source and read.
+    async fn decode(
+        &self,
+        sources: Vec<usize>,
+        reads: Vec<Range<u64>>,
+        inputs: Vec<Vec<Buffer>>,
+    ) -> Result<Vec<Buffer>, FragmentError> {
+        let slot = self.slot();
+        if sources == [slot] {
+            return Ok(inputs.into_iter().flatten().collect());
+        }
+        let (drives, pack) = (self.drives.clone(), self.pack.clone());
+        let decode = move || -> Result<Vec<Buffer>, FragmentError> {
+            let mut inputs = Vec::from_iter(inputs.into_iter().map(Vec::into_iter));
+            let decoded = reads.iter().map(|blocks| {
+                let inputs = Vec::from_iter(inputs.iter_mut().filter_map(Iterator::next));
+                drives.decode_blocks(&pack, slot, blocks, &sources, &inputs)
+            });
+            decoded.collect()
+        };
+        self.pace.decode(decode).await
+    }
+
+    async fn write(&self, offset: u64, bytes: Bytes) -> Result<(), KvError> {
+        let written = self
+            .drives
+            .write(self.to, self.pack.file_len(), offset, bytes);
         written.await.map_err(drive_failed)
     }
 
-    fn require_original(&self, slot: usize) -> Result<(), KvError> {
+    fn require_original(&self, crc64: u64) -> Result<(), KvError> {
         minikv_base::planted!("rebuilt-fragment-not-compared" => return Ok(()));
-        if self.digest.finalize() == self.pack.row.slots[slot].crc64 {
+        if crc64 == self.pack.row.slots[self.slot()].crc64 {
             return Ok(());
         }
         Err(KvError::Damaged(format!(
-            "rebuilt fragment {slot} of {} differs from the original",
+            "rebuilt fragment {} of {} differs from the original",
+            self.slot(),
             self.pack.id
         )))
     }

@@ -258,7 +258,10 @@ impl Packer {
 
         let mut cleaned = RoundResult::default();
         cleaned.run(cleanups, CONCURRENT_TASKS).await;
-        result.run(repairs, CONCURRENT_TASKS).await;
+        let drives = self.node.drives().online().len();
+        result
+            .run(repairs, self.pace.concurrent_repairs(drives))
+            .await;
         // Uploads cannot wait for the end of a rebuild.
         if !result.has_progress || self.node.drives().space.is_reclaiming() {
             result.run(repacks, repacks_at_once).await;

@@ -15,6 +15,7 @@
 //! | `salvage` | saves what is readable of a pack with fewer than k intact fragments |
 //! | `moves` | rebuilds or moves fragments of one pack |
 //! | `copy_fragment` | copies one of them |
+//! | `copy_pace` | shares the disks, the memory and the cores among those copies |
 //! | `reattach` | restores rows from fragment files after a recovery |
 //! | `lost` | in group 0: declares offline drives lost |
 //!
@@ -24,6 +25,7 @@
 mod appends;
 mod backfill;
 mod copy_fragment;
+mod copy_pace;
 mod lost;
 mod lost_runs;
 mod maintain;
@@ -47,7 +49,6 @@ use minikv_base::env::random;
 use minikv_base::ids::{DriveId, GroupId, StageId};
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
-use minikv_cluster::store::repair_budget::RepairBudget;
 use minikv_proto::drive::GroupSurvey;
 use minikv_proto::entry::Domains;
 use minikv_proto::row::MemberRole;
@@ -82,8 +83,7 @@ pub(crate) struct Packer {
     /// One permit per MiB of buffers.
     memory: Semaphore,
     memory_mib: u32,
-    /// For each drive to which fragments are being copied.
-    repair_budgets: Mutex<BTreeMap<DriveId, Arc<RepairBudget>>>,
+    pace: copy_pace::CopyPace,
     /// Runs that could not be read: since when, and why.
     unreadable: Mutex<BTreeMap<StageId, (Instant, String)>>,
     /// For each group that an operator is flushing: the last stage to pack, and when it was last asked for.
@@ -134,6 +134,7 @@ impl Packer {
     pub(crate) fn new(node: Arc<DriveNode>) -> Packer {
         let memory_mib = write::memory_mib();
         Packer {
+            pace: copy_pace::CopyPace::new(memory_mib, !node.is_alone),
             node,
             tag: random::u64() >> 32,
             writing: Mutex::default(),
@@ -144,7 +145,6 @@ impl Packer {
             transferred: AtomicU64::new(0),
             memory: Semaphore::new(memory_mib as usize),
             memory_mib,
-            repair_budgets: Mutex::default(),
             unreadable: Mutex::default(),
             flushes: Mutex::default(),
             packed_all_at: Mutex::default(),

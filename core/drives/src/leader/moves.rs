@@ -8,7 +8,6 @@
 //!
 //! Elsewhere: the copy itself (`copy_fragment`).
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -16,13 +15,12 @@ use futures::future::try_join_all;
 use minikv_base::ids::DriveId;
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
-use minikv_cluster::store::repair_budget::RepairBudget;
 use minikv_proto::entry::{self as wire, change_packs::Change};
 use minikv_state::apply_result::Done;
 use minikv_state::read::StoredPack;
 use minikv_storage::drive::{DriveError, PackTrailer};
 
-use super::copy_fragment::copy_fragment;
+use super::copy_fragment::FragmentCopy;
 use super::write::placement_of;
 use super::{Packer, members_and_tolerance};
 use crate::node::{change_packs, drive_failed};
@@ -93,14 +91,20 @@ impl Packer {
         let placed =
             |(slot, drive): &(usize, DriveId)| (*slot, placement_of(entry, *drive, writing.nonce));
         let placed: Vec<_> = moves.iter().map(placed).collect();
-        // A pack with no spare fragment does not yield to clients.
+        // A pack with no spare fragment does not pause for clients.
         let has_margin = health::margin(topology, pack).is_some_and(|margin| margin > 0);
         let copied = async {
             self.node.sync_log().await?;
             let copies = placed.iter().map(|(slot, placement)| async {
-                let to = pack.file_at(*slot, placement);
-                let budget = has_margin.then(|| self.repair_budget(group, to.0));
-                let crc64 = copy_fragment(drives, pack, to, &trailer, budget.as_deref()).await?;
+                let copy = FragmentCopy {
+                    drives,
+                    pace: &self.pace,
+                    topology,
+                    pack,
+                    to: pack.file_at(*slot, placement),
+                    clients: has_margin.then_some(&group.replica.store.repair_budget),
+                };
+                let crc64 = copy.run(&trailer).await?;
                 Ok::<_, KvError>(wire::SlotPlacement {
                     slot: *slot as u32,
                     placement: Some(*placement),
@@ -134,13 +138,5 @@ impl Packer {
         };
         drives.suggest_check(old.filter(is_online).collect()).await;
         Ok(())
-    }
-
-    /// Each destination has its own budget, so that a node with more drives rebuilds faster.
-    fn repair_budget(&self, group: &Group, drive: DriveId) -> Arc<RepairBudget> {
-        let mut budgets = self.repair_budgets.lock();
-        budgets.retain(|_, budget| Arc::strong_count(budget) > 1);
-        let new = || Arc::new(group.replica.store.repair_budget.for_other_disk());
-        budgets.entry(drive).or_insert_with(new).clone()
     }
 }

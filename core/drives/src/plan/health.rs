@@ -23,7 +23,11 @@ pub(super) fn drive_of<'a>(
 }
 
 /// The drive of a slot, if its fragment can be read now.
-fn readable<'a>(topology: &'a Topology, pack: &StoredPack, slot: usize) -> Option<&'a DriveInfo> {
+pub(crate) fn readable<'a>(
+    topology: &'a Topology,
+    pack: &StoredPack,
+    slot: usize,
+) -> Option<&'a DriveInfo> {
     drive_of(topology, pack, slot).filter(|drive| drive.is_online && !pack.row.slots[slot].damaged)
 }
 
