@@ -171,6 +171,8 @@ fn text(response: &ErasureResponse, free: Option<u64>) -> String {
         ("degraded", size(report.degraded_bytes)),
         ("rebuilding", size(report.rebuilding_bytes)),
     ];
+    let rebuild = response.rebuild.iter();
+    lines.extend(rebuild.map(|rebuild| ("progress", visible(&rebuild.text))));
     lines.extend(free.map(|bytes| {
         (
             "available",

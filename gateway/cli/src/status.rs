@@ -96,6 +96,7 @@ fn summary_text(summary: &StoreSummary) -> String {
         .map(|one| ("standby", &one.text));
     let lines = answers
         .into_iter()
+        .chain(summary.rebuild.iter().map(|one| ("rebuild", &one.text)))
         .chain(standbys)
         .chain(summary.holds.iter().map(|one| ("hold", &one.text)))
         .map(|(name, text)| format!("{name:9} {}\n", visible(text)));
@@ -237,6 +238,18 @@ fn lifecycle(done: &Lifecycle) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn status_shows_a_rebuild() {
+        let part = serde_json::json!({ "text": "" });
+        let summary = serde_json::json!({
+            "health": {"text": "", "state": "degraded", "nodes": 1, "nodes_down": 0, "problems": []},
+            "space": part, "tolerance": part, "backup": part,
+            "rebuild": {"text": "25% done", "done_bytes": 1, "left_bytes": 3, "bytes_per_second": 0},
+        });
+        let text = summary_text(&serde_json::from_value(summary).unwrap());
+        assert!(text.ends_with("\nrebuild   25% done\n"), "{text}");
+    }
 
     #[test]
     fn status_shows_a_failing_job() {

@@ -13,6 +13,7 @@ import { Refused, ask } from "./api.js";
  * @property {{ text: string }} tolerance
  * @property {{ text: string }} backup
  * @property {{ text: string }[] | null} [standbys]
+ * @property {{ text: string }} [rebuild]
  */
 
 /** @returns {Promise<{ status: any, cluster: Cluster | null }>} */

@@ -35,7 +35,7 @@ async function readServer() {
 }
 
 /** @param {{ summary: import("../lib/cluster.js").Summary }} props */
-function Answers({ summary: { health, space, tolerance, backup, standbys } }) {
+function Answers({ summary: { health, space, tolerance, backup, standbys, rebuild } }) {
   const kind = health.state === "healthy" ? "" : health.state === "warning" ? "warning" : "error";
   return html`<p class=${`health ${kind}`} role="status"><${Icon} name=${kind ? "warning" : "check"} />${health.text}</p>
     <section class="card" aria-label="Summary">
@@ -43,6 +43,7 @@ function Answers({ summary: { health, space, tolerance, backup, standbys } }) {
         <div><dt>Space</dt><dd>${capitalized(space.text)}${Boolean(space.usable_bytes) && html`<${Bar} used=${space.used_bytes} limit=${space.usable_bytes} label="Usable space" />`}</dd></div>
         <div><dt>May fail</dt><dd>${capitalized(tolerance.text)}</dd></div>
         <div><dt>Last backup</dt><dd>${visible(capitalized(backup.text))}</dd></div>
+        ${rebuild && html`<div><dt>Rebuild</dt><dd>${rebuild.text}</dd></div>`}
         ${standbys?.map(({ text }) => html`<div><dt>Standby</dt><dd>${visible(text)}</dd></div>`)}
       </dl>
     </section>`;

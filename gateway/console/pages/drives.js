@@ -8,7 +8,7 @@ import { Bar, Code, Empty, Failure, Head, Loading, Tag, useLoad, useRepeat } fro
 
 /** @typedef {{ id: number | null, node: number, path: string, state: string, capacity: number, free: number | null, fragment_bytes: number, rebuild_bytes: number, errors: number }} Drive */
 /** @typedef {import("../lib/findings.js").Finding} Finding */
-/** @typedef {{ choice: string, scheme: string | null, overhead: number | null, drive_tolerance: number, node_tolerance: number, data_dir_unprotected?: boolean, packing_blocked: boolean, packed_bytes: number, loose_bytes: number, degraded_bytes: number, unreadable_bytes: number, rebuilding_bytes: number, converting_bytes: number, findings: Finding[], drives: Drive[] }} Erasure */
+/** @typedef {{ choice: string, scheme: string | null, overhead: number | null, drive_tolerance: number, node_tolerance: number, data_dir_unprotected?: boolean, packing_blocked: boolean, packed_bytes: number, loose_bytes: number, degraded_bytes: number, unreadable_bytes: number, rebuilding_bytes: number, converting_bytes: number, rebuild?: { text: string }, findings: Finding[], drives: Drive[] }} Erasure */
 
 /** Each request checks every drive and scans all packs. */
 const POLL_MS = 10_000;
@@ -34,6 +34,7 @@ function Summary({ erasure }) {
       <div><dt>Packed</dt><dd>${bytes(erasure.packed_bytes)}</dd></div>
       <div><dt>Waiting to be packed</dt><dd>${bytes(erasure.loose_bytes)}</dd></div>
       ${pending.map(([name, size]) => size > 0 && html`<div key=${name}><dt>${name}</dt><dd>${bytes(size)}</dd></div>`)}
+      ${erasure.rebuild && html`<div><dt>Rebuild progress</dt><dd>${erasure.rebuild.text}</dd></div>`}
     </dl>
   </section>`;
 }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use minikv_core::drives::DriveCondition;
 use minikv_core::env::clock;
-use minikv_sim::run;
-use minikv_tests::cluster::drive_audit::{compare, flush, settle};
+use minikv_sim::{MountHealth, Poller, run};
+use minikv_tests::cluster::drive_audit::{compare, flush, restore_if_all_failed, settle};
+use minikv_tests::cluster::drives::empty_drive;
 use minikv_tests::cluster::nodes::fixed_limits;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, ThreeNodes};
@@ -70,6 +71,48 @@ fn replacement_node_takes_over_the_drives_without_a_rebuild() {
         );
         assert_eq!((status.degraded_bytes, files(4)), (0, files(3)));
         assert_eq!(cluster.get(4, "a").await, content(LARGE));
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn every_node_reports_the_progress_and_the_end_of_a_rebuild() {
+    run(1, async {
+        let cluster = packed(1).await;
+        let nodes = &cluster.nodes;
+        for n in 0..40 {
+            cluster.put(1, &n.to_string(), LARGE).await;
+        }
+        flush(nodes, 1).await.unwrap();
+        settle(nodes, COMPLETE).await.unwrap();
+        nodes.drives(3, |drives| {
+            drives.swap(0, empty_drive(3));
+            drives.set_health(0, MountHealth::Slow(Duration::from_millis(200)));
+        });
+        clock::sleep(Duration::from_secs(30)).await;
+        let replaced = nodes.command(3, |node| async move { restore_if_all_failed(&node).await });
+        assert!(replaced.await.unwrap().unwrap());
+
+        let estimates = || async move {
+            let mut estimates = Vec::new();
+            for node in 1..=3 {
+                let overview =
+                    nodes.command(node, |node| async move { node.drives().overview().await });
+                estimates.push(overview.await.unwrap().unwrap().rebuild);
+            }
+            estimates
+        };
+        let has_progress = || async move {
+            estimates().await.into_iter().all(|estimate| {
+                estimate.is_some_and(|one| one.done_bytes > 0 && one.seconds_left > Some(0))
+            })
+        };
+        let poller = Poller::within_secs(60);
+        poller
+            .until_async("all nodes report progress", has_progress)
+            .await;
+        settle(nodes, COMPLETE).await.unwrap();
+        assert_eq!(estimates().await, [None, None, None]);
     });
 }
 

@@ -15,6 +15,7 @@ use minikv_base::ids::GroupId;
 use minikv_base::jobs::JobProgress;
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
+use minikv_proto::drive::GroupSurvey;
 use minikv_proto::entry::{Nothing, change_packs::Change};
 use minikv_proto::row::DriveState;
 use minikv_state::read::{self, StoredPack};
@@ -89,7 +90,7 @@ impl Packer {
         self.salvages.lock().prune();
         let groups = self.node.led_groups();
         if groups.is_empty() {
-            self.surveys.lock().clear();
+            self.record_surveys(Vec::new());
             history.settled = None;
         }
         if groups.is_empty() || history.next_scan.is_some_and(|at| clock::now() < at) {
@@ -166,8 +167,13 @@ impl Packer {
             planned.push((group.clone(), scan));
             surveys.push(survey);
         }
-        *self.surveys.lock() = surveys;
+        self.record_surveys(surveys);
         Ok(planned)
+    }
+
+    fn record_surveys(&self, surveys: Vec<GroupSurvey>) {
+        self.rebuild.lock().observe(&surveys, clock::now());
+        *self.surveys.lock() = surveys;
     }
 
     fn garbage_policy(&self, space: &DriveSpace) -> GarbagePolicy {

@@ -59,6 +59,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::node::DriveNode;
+use crate::plan::progress::RebuildHistory;
 use crate::plan::topology::Topology;
 
 /// The age of reports that is good enough for choosing drives.
@@ -98,6 +99,7 @@ pub(crate) struct Packer {
     offline_since: Mutex<BTreeMap<DriveId, Instant>>,
     /// The last survey of each group that this node leads.
     pub surveys: Mutex<Vec<GroupSurvey>>,
+    pub rebuild: Mutex<RebuildHistory>,
     pub counters: PackCounters,
     pub wake: PackerWakeups,
 }
@@ -153,6 +155,7 @@ impl Packer {
             maintenance: tokio::sync::Mutex::default(),
             offline_since: Mutex::default(),
             surveys: Mutex::default(),
+            rebuild: Mutex::default(),
             counters: PackCounters::default(),
             wake: PackerWakeups::default(),
         }

@@ -378,7 +378,9 @@ impl DriveManager {
             }
             What::Add(add) => answer.number = self.add_here(add).await.map_err(failed)?,
             What::Survey(survey) => {
-                answer.surveys = self.survey_led(&survey).await.map_err(failed)?
+                answer.surveys = self.survey_led(&survey).await.map_err(failed)?;
+                let progress = self.rebuild_progress(&answer.surveys);
+                answer.bytes = progress.encode_to_vec().into();
             }
             What::Flush(flush) => {
                 answer.flushes = self.packer.flush(&flush).await.map_err(failed)?

@@ -10,20 +10,22 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use minikv_base::env::task;
+use minikv_base::env::{clock, task};
 use minikv_base::ids::{DriveId, GroupId, NodeId};
 use minikv_base::types::KvError;
 use minikv_cluster::pack::DriveMap;
-use minikv_proto::control::{Condition, DataDirSpace};
+use minikv_proto::control::{Condition, DataDirSpace, RebuildProgress};
 use minikv_proto::drive::{self as wire, DriveReport, DriveUse, GroupSurvey, ask::What};
 use minikv_proto::row::DriveState;
 use minikv_proto::snapshot;
 use minikv_storage::engine::unreadable;
 use minikv_storage::erasure::Scheme;
+use prost::Message;
 
 use super::{DriveManager, Freshness};
 use crate::plan::health::{self, lowest};
 use crate::plan::outlook::{self, PackTotals};
+use crate::plan::progress::{self, RebuildEstimate};
 use crate::plan::projection::SpaceProjection;
 use crate::plan::scheme::{self, SchemeChoice};
 use crate::plan::space::DriveSpace;
@@ -138,6 +140,8 @@ pub struct ErasureOverview {
     pub status: ErasureStatus,
     /// Why a rebuild, drain or conversion cannot finish and then, after a semicolon, what it needs.
     pub obstacle: Option<String>,
+    /// `None` unless fragments are being rebuilt or drained.
+    pub rebuild: Option<RebuildEstimate>,
     /// Whether too few drives have free space for new packs.
     pub is_full: bool,
     /// About how many more bytes of objects fit on the drives. `None` if too few are online to tell.
@@ -189,6 +193,8 @@ pub struct DriveMetrics {
 pub(super) struct Surveys {
     pub found: Vec<GroupSurvey>,
     pub missing: Vec<GroupId>,
+    /// One for each node that responded.
+    progress: Vec<RebuildProgress>,
 }
 
 impl Surveys {
@@ -256,6 +262,7 @@ impl DriveManager {
             let (topology, mut totals) = (&space.topology, PackTotals::default());
             let metadata_nodes = self.metadata_tolerance(&reports);
             status.node_tolerance = metadata_nodes;
+            let mut rebuild = None;
             if !map.drives.is_empty() {
                 self.start_pack_jobs();
                 let surveys = self.surveys(topology, freshness).await;
@@ -265,6 +272,8 @@ impl DriveManager {
                     .iter()
                     .for_each(|survey| add_survey(&mut status, survey));
                 totals = PackTotals::new(&surveys.found);
+                let has_all_groups = surveys.missing.is_empty();
+                rebuild = progress::estimate(&surveys.found, &surveys.progress, has_all_groups);
                 (status.drive_tolerance, status.node_tolerance) =
                     pack_tolerance(topology, &surveys);
                 status.is_packing_blocked = scheme::writable(topology).is_none();
@@ -294,6 +303,7 @@ impl DriveManager {
                 available_bytes: is_known.then(|| capacity.free.saturating_sub(status.loose_bytes)),
                 space: space.clone(),
                 obstacle: outlook::obstacle(&space, &totals),
+                rebuild,
                 is_full: scheme::writable(topology).is_some() && !space.can_pack(SMALL_PACK, true),
                 is_data_dir_unprotected: !status.drives.is_empty()
                     && self.node.has_one_data_dir()
@@ -360,26 +370,44 @@ impl DriveManager {
         let survey = &wire::Survey {
             online: online.map(|drive| drive.id.0).collect(),
         };
-        let mut found = BTreeMap::new();
+        let (mut found, mut progress) = (BTreeMap::new(), Vec::new());
         // The groups of a node that fails are reported as missing.
         let mut asked: futures::stream::FuturesUnordered<BoxFuture<_>> = Default::default();
-        asked.push(Box::pin(async { self.survey_led(survey).await.ok() }));
+        asked.push(Box::pin(async {
+            let surveys = self.survey_led(survey).await.ok()?;
+            Some((self.rebuild_progress(&surveys), surveys))
+        }));
         for node in self.node.other_nodes() {
             let what = What::Survey(survey.clone());
             let answer = self.node.drives().ask(node, what, SURVEY_TIMEOUT);
-            asked.push(Box::pin(async { Some(answer.await.ok()?.surveys) }));
+            asked.push(Box::pin(async {
+                let answer = answer.await.ok()?;
+                Some((RebuildProgress::decode(answer.bytes).ok()?, answer.surveys))
+            }));
         }
         let mut missing: Vec<GroupId> = self.node.router.map().groups().collect();
         // A node that is down is not waited for once the leaders have responded.
         while !missing.is_empty()
             && let Some(answer) = futures::StreamExt::next(&mut asked).await
         {
-            let surveys = answer.unwrap_or_default();
+            let Some((of_node, surveys)) = answer else {
+                continue;
+            };
+            progress.push(of_node);
             found.extend(surveys.into_iter().map(|survey| (survey.group, survey)));
             missing.retain(|group| !found.contains_key(&u32::from(group.0)));
         }
         let found = found.into_values().collect();
-        Surveys { found, missing }
+        Surveys {
+            found,
+            missing,
+            progress,
+        }
+    }
+
+    /// `surveys` are those of the groups that this node leads.
+    pub(super) fn rebuild_progress(&self, surveys: &[GroupSurvey]) -> RebuildProgress {
+        self.packer.rebuild.lock().progress(surveys, clock::now())
     }
 
     /// Surveys the groups that this node leads.

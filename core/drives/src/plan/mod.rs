@@ -12,6 +12,7 @@
 //! | `projection` | how many fit before packing stops, and what that leaves to data directories |
 //! | `garbage` | which packs are rewritten to free deleted objects |
 //! | `outlook` | whether rebuilds, drains and conversions can finish, and why not |
+//! | `progress` | how far a rebuild is, and when it ends |
 //! | `health` | how many more failures each pack survives |
 //! | `readable` | whether a run can be read from given drives |
 //! | `tasks` | which packs to drop, rebuild, repack or rebalance |
@@ -23,6 +24,7 @@ pub mod health;
 pub(crate) mod home;
 pub(crate) mod outlook;
 pub mod placement;
+pub(crate) mod progress;
 pub(crate) mod projection;
 pub mod readable;
 pub mod scheme;

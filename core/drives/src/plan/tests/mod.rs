@@ -7,6 +7,7 @@ mod garbage;
 mod health;
 mod home;
 mod placement;
+mod progress;
 mod schemes;
 mod space;
 mod tasks;

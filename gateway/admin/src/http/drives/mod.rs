@@ -36,7 +36,7 @@ pub use self::findings::{DriveFinding, Severity, offline_node_subject};
 pub(super) use self::node_drain::add_draining_nodes;
 pub use self::node_drain::waits_for_drives;
 pub use self::report::{DriveLine, DriveList, ErasureReport, ErasureResponse, NodeDriveSummary};
-pub use self::report::{DriveListResponse, SnapshotReport};
+pub use self::report::{DriveListResponse, RebuildSummary, SnapshotReport};
 use super::node_name::NodeName;
 use super::wire::{Path, Query};
 use super::{HttpState, answer, refusal};

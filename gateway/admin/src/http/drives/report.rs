@@ -1,11 +1,15 @@
 //! The state of drives and packs as JSON.
 
-use minikv_node::drives::{DriveMetrics, DriveStatus, ErasureOverview, ErasureStatus};
+use minikv_model::object::byte_size::size;
+use minikv_node::drives::{
+    DriveMetrics, DriveStatus, ErasureOverview, ErasureStatus, RebuildEstimate,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::choice_text;
 use super::findings::{self, DriveFinding};
+use crate::http::standby_record::age_text;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DriveLine {
@@ -181,6 +185,39 @@ impl From<ErasureStatus> for ErasureReport {
     }
 }
 
+/// The progress of the running rebuilds and drains. All sizes are bytes of fragments.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RebuildSummary {
+    pub text: String,
+    /// A node's part is counted from zero when it restarts.
+    pub done_bytes: u64,
+    pub left_bytes: u64,
+    /// The mean of the last five to ten minutes.
+    pub bytes_per_second: u64,
+    /// An estimate. Null without a rate, or if a group is stalled or has not responded.
+    pub seconds_left: Option<u64>,
+}
+
+impl From<RebuildEstimate> for RebuildSummary {
+    fn from(rebuild: RebuildEstimate) -> RebuildSummary {
+        let (done, left) = (rebuild.done_bytes, rebuild.left_bytes);
+        let percent = done.saturating_mul(100) / done.saturating_add(left).max(1);
+        let end = rebuild
+            .seconds_left
+            .map_or("; no estimate of its end".to_owned(), |seconds| {
+                let rate = size(rebuild.bytes_per_second);
+                format!(" at {rate}/s; ends in about {}", age_text(seconds))
+            });
+        RebuildSummary {
+            text: format!("{percent}% done, {} left{end}", size(left)),
+            done_bytes: done,
+            left_bytes: left,
+            bytes_per_second: rebuild.bytes_per_second,
+            seconds_left: rebuild.seconds_left,
+        }
+    }
+}
+
 /// The state of drives and packs. Each cause is also one of the `warnings`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ErasureReport")]
@@ -194,6 +231,9 @@ pub struct ErasureResponse {
     /// Why a rebuild, drain or conversion cannot finish and then, after a semicolon, what it needs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
+    /// Absent unless fragments are being rebuilt or drained.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebuild: Option<RebuildSummary>,
     /// Whether the loss of one data directory loses the store, whatever `drive_tolerance` is.
     #[serde(default)]
     pub data_dir_unprotected: bool,
@@ -210,6 +250,7 @@ impl From<ErasureOverview> for ErasureResponse {
             report,
             available_bytes: overview.available_bytes,
             obstacle: overview.obstacle,
+            rebuild: overview.rebuild.map(RebuildSummary::from),
             data_dir_unprotected: overview.is_data_dir_unprotected,
             snapshots: overview.snapshots.map(|state| SnapshotReport {
                 interval_seconds: state.interval_seconds,

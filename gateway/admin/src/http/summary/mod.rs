@@ -37,6 +37,7 @@ pub(super) use self::recent::RecentSummary;
 pub use self::space::SpaceSummary;
 pub use self::tolerance::ToleranceSummary;
 use super::backup_record::BackupStatus;
+use super::drives::RebuildSummary;
 use super::standby_record::StandbyLag;
 use super::wire::Query;
 use super::{HttpState, answer, refusal};
@@ -53,6 +54,9 @@ pub struct StoreSummary {
     /// Running backups and standby updates, oldest first.
     #[serde(default)]
     pub holds: Vec<HoldSummary>,
+    /// Absent unless fragments on drives are being rebuilt or drained.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebuild: Option<RebuildSummary>,
     /// Only for the metrics.
     #[serde(skip)]
     pub(crate) first_expiry: FirstExpiry,
@@ -67,12 +71,14 @@ pub struct BackupSummary {
 impl StoreSummary {
     fn new(facts: &StoreFacts) -> StoreSummary {
         let space = SpaceSummary::new(facts);
+        let rebuild = facts.erasure.as_ref().and_then(|erasure| erasure.rebuild);
         StoreSummary {
             health: HealthSummary::new(facts, &space),
             space,
             tolerance: ToleranceSummary::new(facts),
             standbys: facts.standbys.clone(),
             holds: holds::all(&facts.conditions),
+            rebuild: rebuild.map(RebuildSummary::from),
             first_expiry: FirstExpiry::new(&facts.conditions, facts.now_ms / 1000),
             backup: BackupSummary {
                 text: facts

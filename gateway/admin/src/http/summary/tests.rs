@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use minikv_model::object::dates::rfc3339;
-use minikv_node::drives::ErasureOverview;
+use minikv_node::drives::{ErasureOverview, RebuildEstimate};
 use minikv_proto::control::{BackupHold, Condition, DriveLatency};
 use minikv_service::outbound::dropped::DroppedEvents;
 use serde_json::json;
@@ -137,6 +137,28 @@ fn files_of_dropped_packs_count_as_free_unless_they_are_kept() {
         erasure.status.orphan_bytes = orphan_bytes;
         facts.erasure = Some(erasure);
         assert_eq!(free(&facts), Some(expected));
+    }
+}
+
+#[test]
+fn rebuild_is_shown_with_its_progress_and_its_end() {
+    let mut facts = store(&[300], &[&[1]]);
+    assert_eq!(StoreSummary::new(&facts).rebuild, None);
+    for (seconds_left, text) in [
+        (
+            Some(31_458),
+            "25% done, 3.0 TiB left at 100.0 MiB/s; ends in about 8h",
+        ),
+        (None, "25% done, 3.0 TiB left; no estimate of its end"),
+    ] {
+        let erasure = facts.erasure.get_or_insert_default();
+        erasure.rebuild = Some(RebuildEstimate {
+            done_bytes: 1 << 40,
+            left_bytes: 3 << 40,
+            bytes_per_second: 100 << 20,
+            seconds_left,
+        });
+        assert_eq!(StoreSummary::new(&facts).rebuild.unwrap().text, text);
     }
 }
 
