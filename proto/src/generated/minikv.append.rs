@@ -97,6 +97,9 @@ pub struct Offer {
     pub pack: ::core::option::Option<super::row::StageName>,
     #[prost(message, optional, tag = "2")]
     pub row: ::core::option::Option<super::row::Pack>,
+    /// The shard has too many leases, so the writer may ask again. Older leaders never set it.
+    #[prost(bool, tag = "3")]
+    pub all_leased: bool,
 }
 /// Whole blocks of one run in one file. Pieces are sent in order.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -48,6 +48,20 @@ pub struct DataDirSpace {
     #[prost(btree_map = "fixed64, uint64", tag = "15")]
     pub quota_left: ::prost::alloc::collections::BTreeMap<u64, u64>,
 }
+/// The latest rebuild or drain in the groups that a node leads, in bytes of fragments. It is sent in the
+/// `bytes` of the response to a `drive.Survey`. An older build sends none.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RebuildProgress {
+    #[prost(uint64, tag = "1")]
+    pub done_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes_per_second: u64,
+    #[prost(uint64, tag = "3")]
+    pub began_ms_ago: u64,
+    /// Absent while it runs.
+    #[prost(uint64, optional, tag = "4")]
+    pub ended_ms_ago: ::core::option::Option<u64>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
     #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21, 22, 30, 50, 51, 60")]
