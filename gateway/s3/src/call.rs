@@ -37,7 +37,8 @@ pub struct S3Call {
     pub bucket_in_host: bool,
     /// The XML body, for elements that s3s's types do not have.
     pub document: Bytes,
-    payload: Mutex<Option<Payload>>,
+    /// Boxed, because most requests have none.
+    payload: Mutex<Option<Box<Payload>>>,
     progress: OnceLock<Arc<UploadProgress>>,
     outcome: Mutex<ResponseOverrides>,
     route: OnceLock<Route>,
@@ -63,7 +64,7 @@ impl S3Call {
             scheme,
             bucket_in_host: false,
             document: Bytes::new(),
-            payload: Mutex::new(payload),
+            payload: Mutex::new(payload.map(Box::new)),
             progress: OnceLock::new(),
             outcome: Mutex::default(),
             route: OnceLock::new(),
@@ -87,7 +88,7 @@ impl S3Call {
     /// Takes the body of the object.
     pub fn take_payload(&self) -> Payload {
         let payload = self.payload.lock().take();
-        let mut payload = payload.unwrap_or_else(|| Payload::from_pieces([]));
+        let mut payload = payload.map_or_else(|| Payload::from_pieces([]), |payload| *payload);
         self.progress.get_or_init(|| payload.track());
         payload
     }

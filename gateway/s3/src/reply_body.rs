@@ -18,12 +18,15 @@ pub struct ReplyBody(Kind, Option<TenantMeter>);
 
 enum Kind {
     Bytes(Bytes),
-    Stream {
-        first: Option<Bytes>,
-        rest: futures::stream::BoxStream<'static, Result<Bytes, KvError>>,
-        left: u64,
-    },
+    /// Boxed, because every response is moved many times.
+    Stream(Box<StreamedContent>),
     Wire(Box<s3s::Body>),
+}
+
+struct StreamedContent {
+    first: Option<Bytes>,
+    rest: futures::stream::BoxStream<'static, Result<Bytes, KvError>>,
+    left: u64,
 }
 
 impl ReplyBody {
@@ -57,40 +60,32 @@ impl From<ContentBytes> for ReplyBody {
             ContentBytes::Bytes(bytes) => ReplyBody::from(bytes),
             ContentBytes::Stream { first, rest, len } => {
                 let (first, left) = (Some(first), len);
-                ReplyBody(Kind::Stream { first, rest, left }, None)
+                let content = Box::new(StreamedContent { first, rest, left });
+                ReplyBody(Kind::Stream(content), None)
             }
         }
     }
 }
 
-impl ReplyBody {
-    fn poll_content(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
-        let next = match &mut self.0 {
-            Kind::Bytes(bytes) if bytes.is_empty() => return Poll::Ready(None),
-            Kind::Bytes(bytes) => return Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            Kind::Wire(body) => return Pin::new(body).poll_frame(cx),
-            Kind::Stream { left: 0, .. } => return Poll::Ready(None),
-            Kind::Stream { first, rest, .. } => match first.take() {
-                Some(first) => Some(Ok(first)),
-                None => ready!(rest.poll_next_unpin(cx)),
-            },
-        };
-        let Kind::Stream { left, .. } = &mut self.0 else {
+impl StreamedContent {
+    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, StdError>>> {
+        if self.left == 0 {
             return Poll::Ready(None);
+        }
+        let next = match self.first.take() {
+            Some(first) => Some(Ok(first)),
+            None => ready!(self.rest.poll_next_unpin(cx)),
         };
         Poll::Ready(Some(match next {
-            Some(Ok(bytes)) => match left.checked_sub(bytes.len() as u64) {
-                Some(rest) => {
-                    *left = rest;
-                    Ok(Frame::data(bytes))
+            Some(Ok(bytes)) => match self.left.checked_sub(bytes.len() as u64) {
+                Some(left) => {
+                    self.left = left;
+                    Ok(bytes)
                 }
                 None => Err("the content is longer than its recorded size".into()),
             },
             Some(Err(error)) => {
-                tracing::error!(%error, left, "a response was aborted because reading its content failed");
+                tracing::error!(%error, left = self.left, "a response was aborted because reading its content failed");
                 Err(error.into())
             }
             None => Err("the content is shorter than its recorded size".into()),
@@ -106,7 +101,12 @@ impl Body for ReplyBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
-        let next = ready!(self.poll_content(cx));
+        let next = match &mut self.0 {
+            Kind::Bytes(bytes) if bytes.is_empty() => None,
+            Kind::Bytes(bytes) => Some(Ok(Frame::data(std::mem::take(bytes)))),
+            Kind::Stream(content) => ready!(content.poll_piece(cx).map_ok(Frame::data)),
+            Kind::Wire(body) => ready!(Pin::new(body).poll_frame(cx)),
+        };
         if let (Some(meter), Some(Ok(frame))) = (&self.1, &next) {
             let len = frame.data_ref().map_or(0, Bytes::len);
             meter.count(TrafficCounts::sent(len as u64));
@@ -117,7 +117,7 @@ impl Body for ReplyBody {
     fn is_end_stream(&self) -> bool {
         match &self.0 {
             Kind::Bytes(bytes) => bytes.is_empty(),
-            Kind::Stream { left, .. } => *left == 0,
+            Kind::Stream(content) => content.left == 0,
             Kind::Wire(body) => body.is_end_stream(),
         }
     }
@@ -125,7 +125,7 @@ impl Body for ReplyBody {
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
             Kind::Bytes(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Kind::Stream { left, .. } => SizeHint::with_exact(*left),
+            Kind::Stream(content) => SizeHint::with_exact(content.left),
             Kind::Wire(body) => body.size_hint(),
         }
     }

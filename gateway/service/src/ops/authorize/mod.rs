@@ -7,13 +7,14 @@
 //! Always true:
 //! * the store handle is private to this module, so an operation that skips authorization does not
 //!   compile;
-//! * a missing bucket is reported only after a linearizable read, never from a cache;
 //! * a write that is replanned because its bucket changed is also reauthorized.
 //!
-//! Elsewhere: the decision itself (`auth::permit`), suspended tenants (`suspension`).
+//! Elsewhere: finding the bucket (`lookup`), the decision itself (`auth::permit`), suspended tenants
+//! (`suspension`).
 
 mod early_read;
 mod explain;
+mod lookup;
 mod missing_key;
 mod rules;
 mod service;
@@ -26,15 +27,14 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 pub(super) use early_read::{find_with_version, reads_early};
-use futures::future::BoxFuture;
+pub(super) use lookup::{find, logged, look_up, look_up_with_suspension};
 use minikv_model::auth::acl;
 use minikv_model::auth::caller::{Caller, Override};
 use minikv_model::auth::condition_values::ObjectContext;
 use minikv_model::auth::permit::{Action, BucketRules};
 use minikv_model::auth::policy::Policy;
 use minikv_model::auth::principal::{Principal, PrincipalRole};
-use minikv_model::auth::request_buckets::LoggedBucket;
-use minikv_model::auth::suspension::{AccessKind, Suspension, Suspensions};
+use minikv_model::auth::suspension::Suspensions;
 use minikv_model::object::acl::ObjectAcl;
 use minikv_model::object::bucket_settings::ObjectSettings;
 use minikv_model::object::compression::Codec;
@@ -55,7 +55,7 @@ use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, GatewayStore, Version};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::identity::Identities;
-use crate::tenancy::tenant::{bucket_for_root, directory_name, may_name_tenants, own_name};
+use crate::tenancy::tenant::own_name;
 
 /// The store, reachable only through authorization.
 pub(super) struct GuardedStore {
@@ -151,139 +151,6 @@ pub(super) async fn open<'a>(
     key: Option<&str>,
 ) -> Result<AuthorizedBucket<'a>, OpError> {
     find(ctx, caller, asked).await?.open(actions, key)
-}
-
-/// Looks up the bucket named in a request.
-pub(super) async fn find<'a>(
-    ctx: &'a OpContext,
-    caller: &'a Caller,
-    asked: &BucketRef,
-) -> Result<ResolvedBucket<'a>, OpError> {
-    let vault = &ctx.inner.vault;
-    let unseen = |error| unseen(caller, error);
-    let name = directory_name(caller, &asked.name);
-    let name = name.ok_or_else(|| unseen(no_such_bucket(&asked.name)))?;
-    minikv_base::planted!("write-proposed-before-confirmation" => if let Some(cached) = vault.store.kv().cached_bucket(&name) {
-        return ResolvedBucket::new(vault, Cow::Borrowed(caller), asked, Bucket::clone(&cached.bucket), Suspensions::default());
-    });
-    if caller.role != PrincipalRole::Root && !caller.ignores_suspension() {
-        // Boxed, so that this future stays small for callers that do not take this branch.
-        let found = Box::pin(find_confirmed(vault, caller, &name, asked)).await;
-        return found.map_err(unseen);
-    }
-    let facts = if names_tenant(caller, &name) {
-        vault.look_up_in_tenant(&name).await?
-    } else {
-        vault.look_up(&name).await.map_err(unseen)?
-    };
-    let suspensions = Suspensions::default();
-    ResolvedBucket::new(vault, Cow::Borrowed(caller), asked, facts, suspensions)
-}
-
-/// Whether root uses the form `TENANT:BUCKET`. For other callers, no bucket has such a name.
-fn names_tenant(who: &Principal, name: &str) -> bool {
-    name.contains(':') && may_name_tenants(who)
-}
-
-/// Hides from anonymous callers whether a bucket exists.
-fn unseen(caller: &Caller, error: OpError) -> OpError {
-    match error {
-        OpError::NoSuchBucket { .. } if caller.role == PrincipalRole::Nobody => OpError::Denied,
-        error => error,
-    }
-}
-
-/// Reads bucket and caller from one view of the directory, so a revocation or suspension applies to
-/// every request that starts after it is acknowledged.
-async fn find_confirmed<'a>(
-    vault: &'a GuardedStore,
-    caller: &'a Caller,
-    name: &str,
-    asked: &BucketRef,
-) -> Result<ResolvedBucket<'a>, OpError> {
-    let failed = |error| OpError::kv(error, &asked.name, "");
-    let identities = &vault.identities;
-    let read = vault.store.bucket_and_identity(name).await;
-    let (facts, revision) = read.map_err(failed)?;
-    let caller = caller.as_now(identities.confirm(caller.principal(), revision).await?);
-    let of_caller = identities.suspension(caller.tenant, revision).await;
-    let mut suspensions = Suspensions {
-        of_caller: of_caller.map_err(failed)?,
-        of_bucket: None,
-    };
-    suspension::check(&suspensions, &caller, AccessKind::Read)?;
-    let facts = facts.ok_or_else(|| no_such_bucket(&asked.name))?;
-    suspensions.of_bucket = if facts.tenant == caller.tenant {
-        suspensions.of_caller
-    } else {
-        let of_bucket = identities.suspension(facts.tenant, revision).await;
-        of_bucket.map_err(failed)?
-    };
-    ResolvedBucket::new(vault, caller, asked, facts, suspensions)
-}
-
-fn no_such_bucket(name: &str) -> OpError {
-    OpError::NoSuchBucket {
-        bucket: name.to_owned(),
-    }
-}
-
-/// Returns the state of the bucket that `who` knows as `name`, for requests that need no
-/// permission.
-pub(super) async fn look_up(
-    ctx: &OpContext,
-    who: &Principal,
-    name: &str,
-) -> Result<Bucket, OpError> {
-    let stored = directory_name(who, name).ok_or_else(|| no_such_bucket(name))?;
-    ctx.inner.vault.look_up(&stored).await
-}
-
-/// Returns a bucket's state and its tenant's suspension, for requests that need no permission. `name`
-/// is the name in the directory.
-pub(super) async fn look_up_with_suspension(
-    ctx: &OpContext,
-    name: &str,
-) -> Result<(Bucket, Option<Suspension>), OpError> {
-    ctx.inner.vault.look_up_with_suspension(name).await
-}
-
-/// Returns a bucket's logging configuration, for a request that was rejected before the bucket
-/// lookup. `name` is the name in the directory.
-pub(super) async fn logged(
-    ctx: &OpContext,
-    name: &str,
-) -> Result<Option<Arc<LoggedBucket>>, OpError> {
-    let bucket = ctx.inner.vault.look_up(name).await?;
-    Ok(ctx.inner.vault.rules.of(&bucket).logged.clone())
-}
-
-impl GuardedStore {
-    async fn look_up(&self, name: &str) -> Result<Bucket, OpError> {
-        let found = self.store.bucket(name).await;
-        let found = found.map_err(|error| OpError::kv(error, own_name(name), ""))?;
-        found.ok_or_else(|| no_such_bucket(own_name(name)))
-    }
-
-    async fn look_up_with_suspension(
-        &self,
-        name: &str,
-    ) -> Result<(Bucket, Option<Suspension>), OpError> {
-        let failed = |error| OpError::kv(error, own_name(name), "");
-        let (found, revision) = self.store.bucket_and_identity(name).await.map_err(failed)?;
-        let bucket = found.ok_or_else(|| no_such_bucket(own_name(name)))?;
-        let suspension = self.identities.suspension(bucket.tenant, revision).await;
-        Ok((bucket, suspension.map_err(failed)?))
-    }
-
-    fn look_up_in_tenant<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Bucket, OpError>> {
-        Box::pin(async move {
-            let kv = self.store.kv();
-            let found = kv.identities(|view| bucket_for_root(view, name)).await;
-            let found = found.map_err(|error| OpError::kv(error, name, ""))?;
-            found.ok_or_else(|| no_such_bucket(name))
-        })
-    }
 }
 
 impl<'a> ResolvedBucket<'a> {
@@ -635,32 +502,6 @@ impl<'a> AuthorizedBucket<'a> {
         self.decide(*actions, Some(key), facts.tags.as_ref(), facts.acl.as_ref())?;
         *found.lock() = Some(facts);
         Ok(())
-    }
-
-    /// Resolves the source bucket of a copy into this bucket. Usually it is the same bucket, which
-    /// is not looked up again.
-    pub async fn find_source(&self, asked: &BucketRef) -> Result<ResolvedBucket<'a>, OpError> {
-        let vault = self.visit.vault;
-        let caller = self.visit.caller.clone();
-        let mut suspensions = self.visit.suspensions;
-        let unseen = |error| unseen(&caller, error);
-        let name = directory_name(&caller, &asked.name);
-        let name = name.ok_or_else(|| unseen(no_such_bucket(&asked.name)))?;
-        // Root can copy between two buckets that their tenants call the same.
-        let facts = if name == self.directory_name() {
-            Bucket {
-                name: name.into_owned(),
-                ..self.visit.facts.clone()
-            }
-        } else if names_tenant(&caller, &name) {
-            vault.look_up_in_tenant(&name).await?
-        } else {
-            let found = Box::pin(vault.look_up_with_suspension(&name)).await;
-            let (source, suspension) = found.map_err(unseen)?;
-            suspensions.of_bucket = suspension;
-            source
-        };
-        ResolvedBucket::new(vault, caller, asked, facts, suspensions)
     }
 
     /// Returns only the bucket state.

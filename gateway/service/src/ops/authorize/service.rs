@@ -10,8 +10,9 @@ use minikv_model::auth::permit::{AccessTarget, Action, BucketRules, permit};
 use minikv_model::auth::principal::Principal;
 use minikv_model::auth::suspension::AccessKind;
 
+use super::lookup::no_such_bucket;
 use super::rules::{Actions, judge};
-use super::{GuardedStore, confirm_caller, no_such_bucket};
+use super::{GuardedStore, confirm_caller};
 use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, GatewayStore};
 use crate::tenancy::tenant::{TenantSettings, directory_name, find_tenant, may_name_tenants};
