@@ -1,4 +1,4 @@
-//! Copies one fragment to a new file, in steps of a few MiB.
+//! Copies one fragment to a new file, in steps of a few MiB. One step is written while the next is read.
 //!
 //! ```text
 //!   reserve memory ── read the fragment, or the k others whose disks are least busy ── decode ── write
@@ -9,10 +9,11 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
-use futures::future::try_join_all;
+use futures::future::{try_join, try_join_all};
 use minikv_base::buffers::Buffer;
 use minikv_base::env::clock;
 use minikv_base::ids::DriveId;
@@ -21,6 +22,7 @@ use minikv_cluster::pack::{Drives, FragmentError};
 use minikv_cluster::store::repair_budget::RepairBudget;
 use minikv_state::read::StoredPack;
 use minikv_storage::drive::FragmentName;
+use tokio::sync::SemaphorePermit;
 
 use super::copy_pace::{CopyPace, DiskTurn};
 use crate::node::drive_failed;
@@ -44,6 +46,14 @@ struct CopyState {
     damaged: Vec<usize>,
 }
 
+/// Blocks that have been read or decoded, and their offset in the file.
+struct UnwrittenStep<'a> {
+    offset: u64,
+    pieces: Vec<Buffer>,
+    read_time: Duration,
+    _memory: Option<SemaphorePermit<'a>>,
+}
+
 impl FragmentCopy<'_> {
     /// Writes the new file, and returns the checksum of its blocks.
     pub(super) async fn run(&self, trailer: &Bytes) -> Result<u64, KvError> {
@@ -54,18 +64,17 @@ impl FragmentCopy<'_> {
             digest: Digest::new(CrcAlgorithm::Crc64Nvme),
             damaged: Vec::new(),
         };
-        let mut unread = layout.block_ranges();
+        let (mut unread, mut unwritten) = (layout.block_ranges(), None);
         loop {
             let count = self.pace.requests_per_turn(layout.scheme.data() + 1);
             let reads = Vec::from_iter(unread.by_ref().take(count));
-            let Some((first, last)) = reads.first().zip(reads.last()) else {
+            if reads.is_empty() && unwritten.is_none() {
                 break;
-            };
-            let (range, began) = (layout.file_range(&(first.start..last.end)), clock::now());
-            let len = range.end - range.start;
-            let copied = self.step(&mut state, &reads, range, destination).await;
-            self.pace.note_step(len, began.elapsed());
-            copied?;
+            }
+            let began = clock::now();
+            let read = self.read_step(&mut state, &reads);
+            let both = try_join(read, self.write_step(unwritten, destination)).await;
+            (unwritten, ()) = both.inspect_err(|_| self.pace.note_step(0, began.elapsed()))?;
         }
         if !trailer.is_empty() {
             let write = self.write(layout.body_len(), trailer.clone());
@@ -83,15 +92,18 @@ impl FragmentCopy<'_> {
         self.pace.turn(drive, yields)
     }
 
-    /// Copies the blocks of `reads`, which are this range of the file.
-    async fn step(
+    /// Returns `None` if there is nothing to read.
+    async fn read_step(
         &self,
         state: &mut CopyState,
         reads: &[Range<u64>],
-        range: Range<u64>,
-        destination: &DriveInfo,
-    ) -> Result<(), KvError> {
-        let data = self.pack.layout.scheme.data();
+    ) -> Result<Option<UnwrittenStep<'_>>, KvError> {
+        let Some((first, last)) = reads.first().zip(reads.last()) else {
+            return Ok(None);
+        };
+        let (layout, began) = (self.pack.layout, clock::now());
+        let range = layout.file_range(&(first.start..last.end));
+        let data = layout.scheme.data();
         let buffers = (range.end - range.start) * (data as u64 + 1);
         let mut memory = self.pace.reserve(buffers).await;
         let pieces = self.read(reads, &mut state.damaged).await;
@@ -107,15 +119,34 @@ impl FragmentCopy<'_> {
             state.digest.update(piece);
         }
         // Before the file is complete, because a recovery may adopt any complete file.
-        if range.end == self.pack.layout.body_len() {
+        if range.end == layout.body_len() {
             self.require_original(state.digest.finalize())?;
         }
-        let (mut turn, mut offset) = (self.turn(destination), range.start);
-        for piece in pieces {
+        Ok(Some(UnwrittenStep {
+            offset: range.start,
+            pieces,
+            read_time: began.elapsed(),
+            _memory: memory,
+        }))
+    }
+
+    async fn write_step(
+        &self,
+        step: Option<UnwrittenStep<'_>>,
+        destination: &DriveInfo,
+    ) -> Result<(), KvError> {
+        let Some(step) = step else {
+            return Ok(());
+        };
+        let (mut turn, began) = (self.turn(destination), clock::now());
+        let mut offset = step.offset;
+        for piece in step.pieces {
             let len = piece.len() as u64;
             turn.run(self.write(offset, piece.into())).await?;
             offset += len;
         }
+        let took = step.read_time + began.elapsed();
+        self.pace.note_step(offset - step.offset, took);
         Ok(())
     }
 

@@ -24,8 +24,8 @@ const MAX_HOLD: Duration = Duration::from_millis(50);
 /// A disk that responds this quickly could keep the cores busy, so it rests while there are clients.
 const FAST_REQUEST: Duration = Duration::from_millis(4);
 const MAX_REQUESTS_PER_TURN: usize = 4;
-/// After a longer step, copies are fewer and steps shorter. A drive deletes a file that stops growing,
-/// which it would on a slow link that too many steps share.
+/// After a longer step, there are fewer copies, with shorter steps. If too many share a slow link, a
+/// file can go so long without a write that its drive deletes it.
 const SLOW_STEP: Duration = Duration::from_secs(1);
 /// Steps are shortened until this many fit into the memory.
 const MIN_COPIES: usize = 4;
@@ -72,7 +72,7 @@ impl CopyPace {
         (self.memory_mib as usize / MIN_COPIES / fragments).clamp(1, MAX_REQUESTS_PER_TURN)
     }
 
-    /// Records a step that has tried to copy `bytes`.
+    /// Records a step that has copied `bytes`, which are 0 if it failed.
     pub(super) fn note_step(&self, bytes: u64, took: Duration) {
         // A few bytes are quick on any link.
         if took >= SLOW_STEP || bytes >= 512 << 10 {
