@@ -23,7 +23,7 @@ use super::machine::{Machine, bucket_of, content, options};
 
 const FRAGMENT_BYTES: u64 = 8_000_000;
 const FRAGMENTS_PER_DRIVE: usize = 12;
-const ROUNDS: usize = 24;
+const ROUNDS: usize = 48;
 const REQUESTS_PER_SECOND: f64 = 50.0;
 const READ_BYTES: u64 = 64 << 10;
 
@@ -67,6 +67,8 @@ async fn filled(drives: usize) -> (SimMounts, u64) {
     let objects = (FRAGMENTS_PER_DRIVE * drives / scheme.width()) as u64;
     for n in 0..objects {
         machine.put_direct(n, body.clone()).await.unwrap();
+        // These disks take no time, and too much work in one instant counts as a busy loop.
+        clock::sleep(Duration::from_millis(1)).await;
     }
     assert_eq!(machine.status().await.loose_bytes, 0);
     wait_until_balanced(&machine.node).await;
