@@ -11,7 +11,7 @@
 //! * an idle connection has no buffers, and closes if a new client needs its slot;
 //! * once the server is draining, a connection without a request closes immediately;
 //! * a write that has started is completed and recorded, even if the client disconnects. Only a long
-//!   copy or CompleteMultipartUpload is canceled (`minikv_s3::long_copy`).
+//!   copy is canceled (`minikv_s3::long_copy`).
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Keeps the client of a long copy or CompleteMultipartUpload from timing out.
+//! Keeps the client of a long copy from timing out.
 //!
 //! As in S3, the response begins with status 200 and continues with whitespace until the result or the error
 //! is known. It then lacks the headers that depend on the result, such as the version ID.
@@ -24,7 +24,7 @@ use super::error::{ErrorCode, stamp};
 use super::reply_body::ReplyBody;
 use super::request_id::RequestId;
 
-const OPERATIONS: [&str; 3] = ["CopyObject", "UploadPartCopy", "CompleteMultipartUpload"];
+const OPERATIONS: [&str; 2] = ["CopyObject", "UploadPartCopy"];
 /// Some SDKs time out after 30 s.
 const MAX_SILENCE: Duration = Duration::from_secs(20);
 const WHITESPACE_INTERVAL: Duration = Duration::from_secs(2);

@@ -183,9 +183,7 @@ impl S3Service {
             } else {
                 let v2 = self.inner.signature_v2;
                 match front::admit(parts, &leftover, ctx, hosts, v2, now).await {
-                    Ok(admitted) if admitted.may_take_long() => {
-                        self.dispatch_long(admitted, asked.clone()).await
-                    }
+                    Ok(admitted) if admitted.is_copy() => self.copy(admitted, asked.clone()).await,
                     Ok(admitted) => self.dispatch(admitted, &asked).await,
                     Err(error) => (asked.refuse(hosts, error), "Unknown"),
                 }
@@ -238,7 +236,7 @@ impl S3Service {
     }
 
     /// Like `dispatch`, but the response may begin before its outcome is known.
-    fn dispatch_long(
+    fn copy(
         &self,
         admitted: Admitted,
         asked: ErrorContext,

@@ -1,4 +1,4 @@
-//! Copies and completions on a slow disk, in simulated time.
+//! Copies on a slow disk, in simulated time.
 
 use std::time::Duration;
 
@@ -51,8 +51,8 @@ async fn send_slowly(world: &World, disk: &SimDisk, seconds: u64, call: Call<'_>
     }
 }
 
-/// Returns the responses to CopyObject, UploadPartCopy and CompleteMultipartUpload.
-fn copy_with_fsyncs_of(seconds: u64) -> [Reply; 3] {
+/// Returns the responses to CopyObject and UploadPartCopy.
+fn copy_with_fsyncs_of(seconds: u64) -> [Reply; 2] {
     let copying_slowly = async move {
         let disk = SimDisk::new(1);
         set_fsync_time(&disk, Duration::from_millis(1));
@@ -73,19 +73,19 @@ fn copy_with_fsyncs_of(seconds: u64) -> [Reply; 3] {
             "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part></CompleteMultipartUpload>",
             md5_hex(CONTENT.as_bytes())
         );
-        let completed = send_slowly(&world, &disk, seconds, world.post(&upload).body(list)).await;
+        assert_eq!(world.post(&upload).body(list).send().await.status, 200);
 
         for uri in ["/bucket/copy", "/bucket/parts"] {
             assert_eq!(world.get(uri).send().await.text(), CONTENT);
         }
         world.stop().await;
-        [copied, part, completed]
+        [copied, part]
     };
     sim::run(1, Box::pin(copying_slowly))
 }
 
 #[test]
-fn copies_and_completions_that_take_over_a_minute_do_not_time_out() {
+fn copies_that_take_over_a_minute_do_not_time_out() {
     for reply in copy_with_fsyncs_of(70) {
         let text = reply.text();
         assert_eq!(reply.status, 200, "{text}");
@@ -96,10 +96,9 @@ fn copies_and_completions_that_take_over_a_minute_do_not_time_out() {
 }
 
 #[test]
-fn copies_and_completions_that_take_a_few_seconds_keep_their_headers() {
-    let [copied, part, completed] = copy_with_fsyncs_of(4);
+fn copies_that_take_a_few_seconds_keep_their_headers() {
+    let [copied, part] = copy_with_fsyncs_of(4);
     assert_eq!(copied.header("x-amz-server-side-encryption"), "AES256");
     assert_ne!(copied.header("x-amz-version-id"), "");
     assert_ne!(part.header("x-amz-copy-source-version-id"), "");
-    assert_ne!(completed.header("x-amz-version-id"), "");
 }

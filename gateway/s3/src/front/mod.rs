@@ -52,13 +52,10 @@ pub struct Admitted {
 }
 
 impl Admitted {
-    /// Whether it may be a copy or CompleteMultipartUpload.
-    pub(super) fn may_take_long(&self) -> bool {
+    pub(super) fn is_copy(&self) -> bool {
         // A plain request has only its host here, and needs no lookup.
         let headers = self.request.headers();
-        (headers.len() > 1 && headers.contains_key("x-amz-copy-source"))
-            || (self.request.method() == Method::POST
-                && has_parameter(&self.call.query, "uploadId"))
+        headers.len() > 1 && headers.contains_key("x-amz-copy-source")
     }
 }
 
