@@ -438,3 +438,46 @@ async fn rewrite(
         written.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?,
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use futures::{StreamExt, future, stream};
+
+    use super::*;
+    use crate::ops::lookup_count_tests::World;
+    use crate::store::{ContentBytes, GatewayStore, VersionSelector};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn pieces_that_are_not_gathered_into_frames_keep_their_order() {
+        let world = World::start().await;
+        let store = GatewayStore::local(world.node.kv());
+        let bucket = store.kv().bucket("other").await.unwrap().unwrap();
+        let (key, any) = (Bytes::from_static(b"key"), Conditions::default());
+        let stage = store.kv().open_stage(&bucket, key.clone(), None, &any);
+        let stage = stage.await.unwrap();
+        let frame = stage.frame_len();
+        let lens = [5, frame - 1024, frame - 1024, 7, frame, frame + 1, 3];
+        let pieces = lens.map(|len| Bytes::from_iter((0..len).map(|at| (at % 251) as u8)));
+        let body = pieces.concat();
+        let (first, len) = (pieces[0].clone(), body.len() as u64);
+        let rest = stream::iter(pieces).skip(1).map(Ok).boxed();
+        let mut payload = ContentBytes::Stream { first, rest, len }.into_payload();
+        payload.known_md5 = Some([7; 16]);
+
+        let open = |_| future::ready(Ok(stage));
+        let taken = store.take(payload, Hashing::default(), Coding::default(), open);
+        let taken = taken.await.unwrap();
+        assert_eq!(taken.digests.checksum.value, Algorithm::Crc64Nvme.of(&body));
+        let new = NewVersion {
+            size: len,
+            ..NewVersion::default()
+        };
+        let put = store.kv().put(&bucket, key, new, taken.content, any);
+        put.await.unwrap();
+        let version = store.version(&bucket, b"key", &VersionSelector::Current);
+        let version = version.await.unwrap().unwrap();
+        let stored = store.fetch(&version, 0..len).await.unwrap();
+        assert!(stored.collect().await.unwrap() == body);
+    }
+}

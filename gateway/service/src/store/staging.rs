@@ -94,10 +94,7 @@ impl Staging {
                 self.take(piece?).await?;
             }
         }
-        let rest = self.gathered.take();
-        if !rest.is_empty() {
-            self.hand_on(rest).await?;
-        }
+        self.hand_on_gathered().await?;
         let Encoded {
             mut hasher,
             rest,
@@ -129,6 +126,12 @@ impl Staging {
             moving.await?;
         }
         let frame = self.stage.frame_len();
+        // A read from a drive is slightly shorter than a frame, so gathering would copy all of its bytes.
+        let needs_frames = !self.is_plain || self.known_md5.is_none();
+        if !needs_frames && (frame - frame / 8..=frame).contains(&piece.len()) {
+            self.hand_on_gathered().await?;
+            return self.hand_on(piece).await;
+        }
         while !piece.is_empty() {
             if self.gathered.is_empty() && piece.len() >= frame {
                 self.hand_on(piece.split_to(frame)).await?;
@@ -137,6 +140,14 @@ impl Staging {
             if let Some(whole) = self.gathered.fill(&mut piece, frame) {
                 self.hand_on(whole).await?;
             }
+        }
+        Ok(())
+    }
+
+    async fn hand_on_gathered(&mut self) -> Result<(), IntakeError> {
+        let gathered = self.gathered.take();
+        if !gathered.is_empty() {
+            self.hand_on(gathered).await?;
         }
         Ok(())
     }
