@@ -3,12 +3,13 @@
 use bytes::Bytes;
 use minikv::auth::caller::Caller;
 use minikv::auth::principal::Principal;
+use minikv::object::checksum::Algorithm;
 use minikv::object::compression::Codec;
 use minikv::object::etag::multipart_etag;
 use minikv::ops::{get_bucket_compression, put_bucket_compression};
 use minikv::tenancy::bucket::BucketRef;
 
-use crate::wire::encryption::{Kind, reading, writing};
+use crate::wire::encryption::{Kind, copying, reading, store, writing};
 use crate::wire::world::{ACCESS_KEY, Payload, Reply, World, checksum, md5_hex, noise};
 
 const MIN: usize = 5 << 20;
@@ -140,7 +141,7 @@ async fn incompressible_data_is_stored_unchanged() {
 async fn checksums_of_compressed_objects_cover_the_plain_bytes() {
     let world = World::with_bucket().await;
     set(&world, "bucket", Some(Codec::Zstd)).await;
-    let algorithm = minikv::object::checksum::Algorithm::Crc32;
+    let algorithm = Algorithm::Crc32;
     for len in [10_000, 2_000_003] {
         let body = text(len);
         let put = world
@@ -275,6 +276,35 @@ async fn switching_compression_leaves_old_objects_readable() {
     assert_eq!(copied.send().await.status, 200);
     reads_as(&world, "/bucket/from-plain", &body).await;
     assert!(world.bytes().await - before <= body.len() as u64);
+    world.stop().await;
+}
+
+/// Two copies, because one that is in its source's shard shares the bytes anyway.
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_with_the_same_codec_and_master_key_takes_the_stored_bytes() {
+    let world = World::with_bucket().await;
+    let body = text(3_000_000);
+    for (codec, kind) in [
+        (Some(Codec::Lz4), Kind::Plain),
+        (Some(Codec::Lz4), Kind::Customer(1)),
+        (None, Kind::S3),
+    ] {
+        set(&world, "bucket", codec).await;
+        let put = store(&world, "/bucket/key", &body, kind).await;
+        let source = world.stored_bytes("key").await;
+        for key in ["one", "two"] {
+            let uri = format!("/bucket/{key}");
+            let copy = writing(copying(world.put(&uri), "/bucket/key", kind), kind);
+            let copy = copy.send().await;
+            let algorithm = Algorithm::Crc64Nvme;
+            assert_eq!(copy.one("ChecksumCRC64NVME"), checksum(algorithm, &body));
+            if kind != Kind::Customer(1) {
+                assert_eq!(copy.one("ETag"), put.header("etag"));
+            }
+            assert!(world.stored_bytes(key).await == source, "{kind:?}");
+            reads_with(&world, &uri, &body, kind).await;
+        }
+    }
     world.stop().await;
 }
 

@@ -226,6 +226,16 @@ impl World {
         reply
     }
 
+    /// The bytes of an object in `bucket`, without decrypting or decompressing them.
+    pub async fn stored_bytes(&self, key: &str) -> Bytes {
+        let store = GatewayStore::local(self.node.kv());
+        let bucket = store.kv().bucket("bucket").await.unwrap().unwrap();
+        let version = store.version(&bucket, key.as_bytes(), &VersionSelector::Current);
+        let version = version.await.unwrap().unwrap();
+        let content = store.fetch(&version, 0..version.new.size).await.unwrap();
+        content.collect().await.unwrap()
+    }
+
     /// Replaces the stored bytes and the ETag of an object in `bucket`, and keeps its recorded checksum.
     pub async fn tamper(&self, key: &'static str, content: Bytes, etag: &str) {
         let (kv, key, any) = (self.node.kv(), Bytes::from(key), Conditions::default());

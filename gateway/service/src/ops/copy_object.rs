@@ -5,7 +5,8 @@
 //! is shared only if the master key is the same. The data key is then rewrapped with the newest
 //! version of the master key, so copying an object onto itself picks up a key rotation.
 //!
-//! Always true: rewritten data is committed only if it matches the source's full-object checksum, if there is one.
+//! Always true: if the source has a full-object checksum, a copy verifies it, or keeps it together with
+//! the stored bytes. Corrupt data therefore gets no new checksum.
 
 use bytes::Bytes;
 use minikv_base::types::preserved::Preserved;
@@ -19,6 +20,7 @@ use minikv_model::object::encryption::keys::CustomerKey;
 use minikv_model::object::encryption::{Guard, RequestedEncryption};
 use minikv_model::object::etag::unhex;
 use minikv_model::object::name::ObjectKey;
+use minikv_model::object::put_plan::MAX_BODY;
 use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::replica::without_mark_tag;
 use minikv_model::object::requester::WriteMethod;
@@ -201,25 +203,37 @@ async fn attempt(
     let (etag, written) = match shared {
         Some(written) => (source.new.etag.clone(), written),
         None => {
-            let whole = 0..of_source.size(source.new.size);
+            let guard = guarded.as_ref().map(WriteEncryption::guard);
+            let md5 = kept_md5(&source, &of_source, guard.as_ref(), request.algorithm);
+            let is_verbatim = may_share
+                && another.is_none()
+                && md5.is_some()
+                && is_encoded_for(bucket, &source, &of_source)?;
+            // With an empty record, a read returns the bytes as they are stored.
+            let undecoded = ObjectRecord::default();
+            let (read_as, encoding) = if is_verbatim {
+                (&undecoded, CopyEncoding::Verbatim)
+            } else {
+                (&of_source, CopyEncoding::New(guarded))
+            };
+            let whole = 0..read_as.size(source.new.size);
             MemoryNeed::copy(whole.end)
                 .reserve()
                 .await
                 .map_err(OpError::from)?;
-            let content = readable(source_access, &request.source, &source, &of_source)
+            let content = readable(source_access, &request.source, &source, read_as)
                 .read(ctx, whole)
                 .await?;
             let mut payload = bucket.paced_copy(ctx, content);
-            let guard = guarded.as_ref().map(WriteEncryption::guard);
-            payload.known_md5 = kept_md5(&source, &of_source, guard.as_ref(), request.algorithm);
-            payload.claims.checksum = full_checksum(&of_source);
+            payload.known_md5 = md5;
+            payload.claims.checksum = full_checksum(read_as);
             let from = (&*source_bucket.name, request.source.key.as_str());
             rewrite(
                 ctx,
                 (from, payload),
                 target,
                 &mut record,
-                guarded,
+                encoding,
                 request.algorithm,
             )
             .await?
@@ -371,13 +385,33 @@ fn kept_md5(
     unhex(&source.new.etag)
 }
 
+/// Whether the source is encrypted or compressed, and its stored bytes can be staged in `bucket` as they are.
+fn is_encoded_for(
+    bucket: &AuthorizedBucket<'_>,
+    source: &Version,
+    record: &ObjectRecord,
+) -> Result<bool, OpError> {
+    let codec = record.compression.and_then(|compression| compression.codec);
+    let staged = bucket.store().kv().inline_limit() as u64 + 1..=MAX_BODY;
+    Ok((codec.is_some() || record.encryption.is_some())
+        && staged.contains(&source.new.size)
+        && codec == bucket.codec()?)
+}
+
+enum CopyEncoding {
+    /// The payload holds the source's stored bytes, which the copy's record already describes.
+    Verbatim,
+    /// The payload holds the plain bytes.
+    New(Option<WriteEncryption>),
+}
+
 /// Copies by rewriting `payload`, the data of the object with this bucket and key.
 async fn rewrite(
     ctx: &OpContext,
     ((source_bucket, source_key), payload): ((&str, &str), Payload),
     target: Target<'_>,
     record: &mut ObjectRecord,
-    guarded: Option<WriteEncryption>,
+    encoding: CopyEncoding,
     algorithm: Option<Algorithm>,
 ) -> Result<(String, Written), OpError> {
     let Target {
@@ -388,19 +422,22 @@ async fn rewrite(
         conditions,
     } = target;
     let store = &bucket.upload_store(ctx);
-    let kept = record.checksum.as_ref().map(|checksum| checksum.algorithm);
-    let hashing = Hashing {
-        fallback: algorithm.or(kept).unwrap_or(Algorithm::Crc64Nvme),
-        also: algorithm,
-    };
+    let (mut hashing, mut coding) = (Hashing::default(), Coding::default());
+    if let CopyEncoding::New(guarded) = &encoding {
+        let kept = record.checksum.as_ref().map(|checksum| checksum.algorithm);
+        hashing = Hashing {
+            fallback: algorithm.or(kept).unwrap_or(Algorithm::Crc64Nvme),
+            also: algorithm,
+        };
+        coding = Coding {
+            sealer: guarded.as_ref().map(WriteEncryption::sealer),
+            codec: bucket.codec()?,
+        };
+    }
     let open = |declared| {
         store
             .kv()
             .open_direct_stage(bucket, key.to_bytes(), declared, &conditions)
-    };
-    let coding = Coding {
-        sealer: guarded.as_ref().map(WriteEncryption::sealer),
-        codec: bucket.codec()?,
     };
     let taken = store.take(payload, hashing, coding, open).await;
     let taken = taken.map_err(|error| match error {
@@ -416,11 +453,12 @@ async fn rewrite(
         digests,
         compression,
     } = taken;
-    record.checksum = Some(digests.extra.unwrap_or(digests.checksum));
-    let guard = guarded.as_ref().map(WriteEncryption::guard);
-    let etag = encryption::etag(guard.as_ref(), &digests.md5);
-    record.encryption = guarded.map(|guarded| guarded.of(digests.len));
-    record.compression = compression;
+    if let CopyEncoding::New(guarded) = encoding {
+        record.checksum = Some(digests.extra.unwrap_or(digests.checksum));
+        record.encryption = guarded.map(|guarded| guarded.of(digests.len));
+        record.compression = compression;
+    }
+    let etag = encryption::etag(record.guard(), &digests.md5);
     let new = NewVersion {
         etag: etag.clone(),
         size: stored_len,

@@ -59,7 +59,7 @@ pub struct Payload {
     pub len: Option<u64>,
     /// Checksums that the client sent.
     pub claims: Claims,
-    /// If set, a staged body takes this as its MD5. Another checksum in `claims` must verify the bytes.
+    /// If set, a staged body takes this as its MD5, and nothing compares the two.
     pub(crate) known_md5: Option<[u8; 16]>,
     progress: Option<Arc<UploadProgress>>,
 }
