@@ -615,3 +615,34 @@ fn drives_keep_reading_while_the_client_receives() {
         assert_eq!(waited, Duration::ZERO);
     });
 }
+
+#[test]
+fn stalled_downloads_do_not_take_a_busy_drive_offline() {
+    // In one of the cases, the first cell arrives while other reads wait for a place in a drive's queue.
+    for busy in [[0, 1, 2], [3, 4, 5]] {
+        run(32, async move {
+            minikv_sim::set_machine(minikv_sim::Machine {
+                memory_mib: 512 << 10,
+                cores: 2,
+            });
+            let machine = Machine::ready(options(6)).await;
+            machine.append_all(&[1]).await;
+            let slow = |ms| MountHealth::Slow(Duration::from_millis(ms));
+            machine.set_health(&[0, 1, 2, 3, 4, 5], slow(1));
+            machine.set_health(&busy, slow(100));
+            let kv = machine.node.kv();
+            let version = kv.head(&machine.bucket, b"1", &VersionSelector::Current);
+            let version = version.await.unwrap().unwrap();
+            let download = async |_| {
+                let mut pieces = kv.content(&version, 0..LEN);
+                let first = pieces.try_next().await.unwrap().unwrap();
+                clock::sleep(Duration::from_secs(30)).await;
+                let rest: Vec<Bytes> = pieces.try_collect().await.unwrap();
+                assert!([first.to_vec(), rest.concat()].concat() == object(1));
+            };
+            join_all((0..30).map(download)).await;
+            let drives = machine.node.drives().metrics().drives;
+            assert!(drives.iter().all(|(_, drive)| drive.errors == 0));
+        });
+    }
+}

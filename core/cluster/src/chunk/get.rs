@@ -7,6 +7,8 @@
 //!   copy is repaired afterward. The reader gets an error only if no replica has the data;
 //! * a stream holds at most `READ_AHEAD` frames in memory, in addition to the one being sent. It reads
 //!   further ahead in a pack, to use all of its drives, but only within a budget that all streams share;
+//! * a read that waits has a task of its own. Nothing polls a stream while its client is stalled, so the
+//!   read would otherwise keep locks and places in queues, and miss its deadlines;
 //! * chunks that a stream has yet to read are pinned, so they are not released. If they are packed
 //!   meanwhile, the stream continues from their pack.
 
@@ -357,31 +359,45 @@ async fn admit(
     permit
 }
 
-/// Runs a read in a task of its own if the stream's latest read had to wait.
+type ReadFuture<T> = BoxFuture<'static, Result<T, ReadItemError>>;
+
+fn in_task<T: Send + 'static>(read: ReadFuture<T>) -> ReadFuture<T> {
+    let reading = AbortOnDrop(task::spawn(read));
+    Box::pin(async move {
+        let failed = |error| KvError::Unavailable(format!("could not read an object: {error}"));
+        reading.await.map_err(failed)?
+    })
+}
+
+async fn in_task_unless_ready<T: Send + 'static>(
+    mut read: ReadFuture<T>,
+) -> Result<T, ReadItemError> {
+    let ready = poll_immediate(&mut read).await;
+    match ready {
+        Some(result) => result,
+        None => in_task(read).await,
+    }
+}
+
+/// Like `in_task_unless_ready`, but starts the read now if the stream's latest one had to wait.
 ///
 /// A stream polls a new read only after it has yielded the finished ones, so the drives would idle while
 /// the client receives those. A cached read is left until then, which keeps its bytes in the CPU's cache.
 fn start_if_uncached(
-    mut read: BoxFuture<'static, Result<Bytes, ReadItemError>>,
+    mut read: ReadFuture<Bytes>,
     has_waited: Arc<AtomicBool>,
-) -> BoxFuture<'static, Result<Bytes, ReadItemError>> {
+) -> ReadFuture<Bytes> {
     let starts_now = has_waited.load(Ordering::Relaxed);
-    let read = async move {
+    let read: ReadFuture<Bytes> = Box::pin(async move {
         let cached = poll_immediate(&mut read).await;
         has_waited.store(cached.is_none(), Ordering::Relaxed);
         match cached {
             Some(result) => result,
-            None => read.await,
+            None if starts_now => read.await,
+            None => in_task(read).await,
         }
-    };
-    if !starts_now {
-        return Box::pin(read);
-    }
-    let reading = AbortOnDrop(task::spawn(read));
-    Box::pin(async move {
-        let failed = |error| KvError::Unavailable(format!("could not read from a pack: {error}"));
-        reading.await.map_err(failed)?
-    })
+    });
+    if starts_now { in_task(read) } else { read }
 }
 
 /// Streams the bytes of these extents sequentially. `source` applies to loose frames on this node.
@@ -409,7 +425,9 @@ pub(crate) fn throttled_content(
     );
     let of_group = group.clone();
     let steps = stream::iter(extents)
-        .then(move |extent| steps(drives.clone(), of_group.clone(), extent))
+        .then(move |extent| {
+            in_task_unless_ready(steps(drives.clone(), of_group.clone(), extent).boxed())
+        })
         .map_ok(|steps| stream::iter(steps.map(Ok::<Step, ReadItemError>)))
         .try_flatten()
         .then(move |step| {
@@ -434,11 +452,11 @@ pub(crate) fn throttled_content(
             _ => None,
         };
         let is_packed = matches!(step, Ok(Step::Packed(..) | Step::Cell(..)));
-        let read = async move { read(&group, step?, source).await };
+        let read = async move { read(&group, step?, source).await }.boxed();
         let read = if is_packed {
-            start_if_uncached(Box::pin(read), has_waited.clone()).left_future()
+            start_if_uncached(read, has_waited.clone()).left_future()
         } else {
-            read.right_future()
+            in_task_unless_ready(read).right_future()
         };
         async move {
             let bytes = steps::waits(Waits::ReadContent, Some(id), read).await?;

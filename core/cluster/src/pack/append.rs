@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt, stream};
-use minikv_base::env::task::{self, JoinHandle};
+use minikv_base::env::task::{self, AbortOnDrop, JoinHandle};
 use minikv_base::env::{clock, transit};
 use minikv_base::ids::{DriveId, StageId};
 use minikv_base::types::KvError;
@@ -359,8 +359,14 @@ pub(crate) fn read_back(
     let pack = Arc::new(pack);
     let reads = appended.locate(0..len).map(move |part| {
         let (drives, pack) = (drives.clone(), pack.clone());
+        // In a task of its own, because nothing polls it while the writer waits for the log.
+        let read = async move { drives.read_part(&pack, part).await };
+        let reading = AbortOnDrop(task::spawn(read));
         async move {
-            drives.read_part(&pack, part).await.map_err(|error| {
+            let read = reading
+                .await
+                .map_err(|error| KvError::Unavailable(error.to_string()))?;
+            read.map_err(|error| {
                 KvError::Unavailable(format!(
                     "too many drives failed during the upload ({error}); see `minikv drive ls`"
                 ))
