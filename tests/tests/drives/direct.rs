@@ -556,6 +556,41 @@ fn leases_that_do_not_end_delay_only_the_first_upload() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn bodies_that_wait_for_a_lease_give_up_memory_that_others_need() {
+    run(33, async {
+        minikv_sim::set_machine(minikv_sim::Machine {
+            memory_mib: 1 << 10,
+            cores: 2,
+        });
+        let mut options = options(6);
+        options.limits.packs = PackLimits::default();
+        let machine = Machine::ready(options).await;
+        let keys = machine.keys_of_one_shard(68);
+        // A lease lasts until its claim.
+        for n in &keys[..64] {
+            let mut stage = machine.open(*n, Some(8 << 20)).await;
+            stage.write(content(*n, 4)).await.unwrap();
+            stage.finish().await.unwrap();
+        }
+        // Four buffers take all memory for receiving.
+        let (buffer, mut stages) = (content(0, 4 << 20), Vec::new());
+        for n in &keys[64..] {
+            let mut stage = machine.open(*n, None).await;
+            stage.write(buffer.clone()).await.unwrap();
+            stages.push(stage);
+        }
+        let writes = stages.iter_mut().map(|stage| stage.write(content(0, 4)));
+        let elsewhere = (1..).find(|n| machine.shard(*n) != machine.shard(0));
+        let upload = machine.put_direct(elsewhere.unwrap(), content(1, 5 << 20));
+        let (written, uploaded) = join(join_all(writes), upload).await;
+        assert!(written.iter().all(Result::is_ok) && uploaded.is_ok());
+        let counts = machine.node.drives().direct_write_counts();
+        assert_eq!(counts.bytes, 64 * 4 + (5 << 20));
+    });
+}
+
+#[test]
 fn download_reads_from_all_data_drives_at_once() {
     run(16, async {
         let machine = Machine::ready(options(6)).await;

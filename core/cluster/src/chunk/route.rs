@@ -176,10 +176,13 @@ impl RoutedStager {
             ..
         } = self.stager.opened();
         let (group, vshard, stage) = (group.clone(), *vshard, *stage);
-        let mut turn = self.drives.lease_turn(vshard).await;
+        let mut turn = self.drives.lease_turn_with_memory(vshard).await;
         while let Some(waiting) = &mut turn {
             let choice = self.drives.choose_pack(&group, vshard, self.taken).await;
-            if matches!(choice, Err(NoPack::AllLeased)) && waiting.pause().await {
+            if matches!(choice, Err(NoPack::AllLeased))
+                && !self.drives.lacks_stripe_memory()
+                && waiting.pause().await
+            {
                 continue;
             }
             let Ok(pack) = choice else { break };

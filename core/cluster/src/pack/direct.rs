@@ -7,6 +7,7 @@
 //! (`append`), the leader's choice (`minikv-drives`).
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -29,6 +30,7 @@ use super::stripe_memory::{FIRST_STRIPE, MemoryShare, StripeMemory};
 use crate::group::Group;
 
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(2);
+const CHECK_MEMORY_EVERY: Duration = Duration::from_millis(200);
 /// A leader that did not respond is not asked again for this long.
 const SKIP_LEADER_FOR: Duration = Duration::from_secs(2);
 /// By then, a drive that hangs has reported that itself.
@@ -128,6 +130,20 @@ impl Drives {
     /// `None` if the wait is too long.
     pub(crate) async fn lease_turn(&self, vshard: VShard) -> Option<LeaseTurn> {
         self.direct.lease_queues.turn(vshard).await
+    }
+
+    /// Like `lease_turn`, for a run that holds stripe memory. It also gives up when others wait for
+    /// memory, because they may hold the leases.
+    pub(crate) async fn lease_turn_with_memory(&self, vshard: VShard) -> Option<LeaseTurn> {
+        let mut turn = pin!(self.lease_turn(vshard));
+        loop {
+            if let Ok(turn) = clock::timeout(CHECK_MEMORY_EVERY, &mut turn).await {
+                return turn;
+            }
+            if self.lacks_stripe_memory() {
+                return None;
+            }
+        }
     }
 
     /// The memory for the first stripe of a run, or `None` if the wait since `began` is too long.
