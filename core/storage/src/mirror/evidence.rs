@@ -63,7 +63,7 @@ pub(super) fn is_sstable(path: &Path) -> bool {
     name_parts(path).1 == "run"
 }
 
-/// Which leg a file is read from first, modulo their number. The segments of the blob stream take turns, so that
+/// Which leg a new file is read from first, modulo their number. The segments of the blob stream take turns, so that
 /// packing and downloads use all legs.
 pub(super) fn preferred_leg(path: &Path) -> usize {
     let number = name_parts(path).0.strip_prefix("blob-");

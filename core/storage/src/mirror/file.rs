@@ -100,12 +100,12 @@ impl Drop for Change<'_> {
 }
 
 impl Inode {
-    pub(super) fn new(path: &Path) -> Arc<Inode> {
+    pub(super) fn new(path: &Path, preferred_leg: usize) -> Arc<Inode> {
         Arc::new(Inode {
             writing: tokio::sync::Mutex::default(),
             resizing: Mutex::default(),
             is_sstable: evidence::is_sstable(path),
-            preferred_leg: evidence::preferred_leg(path),
+            preferred_leg,
             state: Mutex::new(InodeState {
                 path: Some(path.to_owned()),
                 ..InodeState::default()
@@ -248,12 +248,9 @@ impl MirroredFile {
         self.among(self.mirror.in_sync())
     }
 
-    /// Which of `count` legs is read first. A read-only mirror was not reconciled, and has its best leg in front.
+    /// Which of `count` legs is read first.
     fn first_leg(&self, count: usize) -> usize {
-        let preferred = self.inode.preferred_leg.checked_rem(count);
-        preferred
-            .filter(|_| !self.mirror.options.read_only)
-            .unwrap_or(0)
+        self.inode.preferred_leg.checked_rem(count).unwrap_or(0)
     }
 
     fn writers(&self) -> io::Result<Targets> {

@@ -17,7 +17,7 @@ use minikv_base::env::disk::{
 use rustix::io::Errno;
 
 use super::drive::Leg;
-use super::evidence::FileKind;
+use super::evidence::{FileKind, preferred_leg};
 use super::file::{Inode, MirroredFile};
 use super::legs::{Mirror, Targets};
 use super::rules::{Effect, Outcome, Tree};
@@ -38,7 +38,8 @@ fn remove_job(leg: &Arc<Leg>, path: &Path) -> Job<()> {
 
 pub(super) fn inode_at(names: &mut Names, path: &Path) -> Arc<Inode> {
     let inode = names.entry(path.to_owned());
-    inode.or_insert_with(|| Inode::new(path)).clone()
+    // The copies of a file from before the start may differ, and the start has put the best leg first.
+    inode.or_insert_with(|| Inode::new(path, 0)).clone()
 }
 
 impl Mirror {
@@ -136,8 +137,9 @@ impl Mirror {
             .collect();
         if how == Open::CreateNew {
             self.conclude_creation(&targets, results, path)?;
+            let created = Inode::new(path, preferred_leg(path));
             // The name was free, so a file that was known under it has been removed by another program.
-            if let Some(removed) = names.remove(path) {
+            if let Some(removed) = names.insert(path.to_owned(), created) {
                 removed.set_path(None);
             }
         } else {

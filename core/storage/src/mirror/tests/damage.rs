@@ -284,7 +284,7 @@ fn leftover_that_does_not_fit_takes_the_space_of_the_ballast() {
 }
 
 #[test]
-fn blob_segments_are_read_from_the_legs_in_turn() {
+fn new_blob_segments_are_read_from_the_legs_in_turn() {
     for is_cold in [false, true] {
         run(1, async move {
             let machine = machine(3);
@@ -306,6 +306,13 @@ fn blob_segments_are_read_from_the_legs_in_turn() {
                 sources.push(byte[0]);
             }
             assert_eq!(sources, [0, 1, 2, 0, 0]);
+
+            mirror.close().await.unwrap();
+            drop(mirror);
+            let mirror = open(&machine, 3).await;
+            let first = get(&mirror, "meta-2.seg");
+            assert_eq!(get(&mirror, "blob-2.seg"), first);
+            assert_eq!(get(&mirror, "blob-3.seg"), first);
         });
     }
 }
