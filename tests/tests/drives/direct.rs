@@ -62,6 +62,25 @@ impl Machine {
         }
     }
 
+    /// Uploads object `n`. If `is_busy`, object 1 meanwhile fills a queue of frames of up to 64 KiB.
+    pub async fn upload_beside_log(&self, n: u64, len: u64, is_busy: bool) {
+        self.disks.root().set_write_rate(200_000);
+        let fill_log = async {
+            if is_busy {
+                self.put(1, content(1, 4 * LEN)).await.unwrap();
+            }
+        };
+        let upload = async {
+            clock::sleep(Duration::from_secs(1)).await;
+            let mut stage = self.open(n, Some(len)).await;
+            stage.write(content(n, len)).await.unwrap();
+            let staged = NewContent::Staged(stage.finish().await.unwrap());
+            self.claim(n, staged, len).await.unwrap();
+        };
+        join(fill_log, upload).await;
+        self.disks.root().set_write_rate(0);
+    }
+
     pub async fn expect(&self, keys: &[u64]) {
         for n in keys {
             assert!(self.get(*n).await.unwrap() == object(*n), "object {n}");
@@ -159,20 +178,7 @@ fn smaller_body_goes_to_the_drives_only_while_the_log_is_busy() {
             let mut options = options(6);
             options.limits.frame_window_bytes = 64 << 10;
             let machine = Machine::ready(options).await;
-            machine.disks.root().set_write_rate(200_000);
-            let fill_log = async {
-                if is_busy {
-                    machine.put(1, content(1, 4 * LEN)).await.unwrap();
-                }
-            };
-            let upload = async {
-                clock::sleep(Duration::from_secs(1)).await;
-                let mut stage = machine.open(2, Some(len)).await;
-                stage.write(content(2, len)).await.unwrap();
-                let staged = NewContent::Staged(stage.finish().await.unwrap());
-                machine.claim(2, staged, len).await.unwrap();
-            };
-            join(fill_log, upload).await;
+            machine.upload_beside_log(2, len, is_busy).await;
             let counts = machine.node.drives().direct_write_counts();
             let expected = if is_direct { len } else { 0 };
             assert_eq!((counts.bytes, counts.fallbacks), (expected, 0), "{len}");

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use minikv_core::drives::PackLimits;
 use minikv_core::env::clock;
 use minikv_node::ClusterVersion;
 use minikv_proto::standby::compare::Method;
@@ -106,6 +107,39 @@ fn both_sides_reclaim_overwritten_objects_and_keep_packed_ones() {
         let promoted = sites.take_over().await;
         promoted.read_all(0..2).await;
         assert!(promoted.get(2).await.unwrap() == content(7, 240_000));
+    });
+}
+
+#[test]
+fn object_that_overflowed_to_the_drives_is_copied_and_reclaimed() {
+    const LEN: u64 = 1 << 20;
+    run(1, async {
+        let (mut options, usual) = (options(6), PackLimits::default());
+        let limits = &mut options.limits;
+        limits.packs.block_bytes = usual.block_bytes;
+        limits.packs.cell_blocks = usual.cell_blocks;
+        (limits.frame_window_bytes, limits.sweep_every) = (64 << 10, Duration::from_secs(1));
+        let (store, disk) = (Machine::ready(options).await, SimDisk::new(2));
+        store.upload_beside_log(2, LEN, true).await;
+        assert_eq!(store.node.drives().direct_write_counts().bytes, LEN);
+        store.delete(1).await;
+        let mut sites = Sites {
+            primary: link_to(&store.node),
+            standby: open(&disk).await,
+            store,
+            disk,
+        };
+        sites.round().await;
+        assert!(sites.take_over().await.get(2).await.unwrap() == content(2, LEN));
+
+        sites.store.delete(2).await;
+        assert!(sites.round().await.freed_items > 0);
+        Poller::within_secs(60)
+            .every_ms(1000)
+            .until("the primary has reclaimed the pack", || {
+                sites.store.bytes_on_drives() == 0
+            })
+            .await;
     });
 }
 
