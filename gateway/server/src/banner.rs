@@ -13,6 +13,9 @@ use minikv_model::config::{Config, Fsync, ListenAddr, ServerRole};
 pub(crate) const TEMPORARY: &str =
     "this server is temporary: its data is in memory, and is lost when it stops";
 
+pub(crate) const UNOPTIMIZED: &str =
+    "this build is not optimized, and is much slower than one from `cargo build --release`";
+
 /// The output format of the ready message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ready {

@@ -9,7 +9,7 @@ use minikv_cluster::kv::Credentials;
 use minikv_model::config::Secret;
 use minikv_model::config::added::AddedSettings;
 
-use crate::banner::{Banner, BannerDrive, Ready, TEMPORARY};
+use crate::banner::{Banner, BannerDrive, Ready, TEMPORARY, UNOPTIMIZED};
 use crate::credentials::{self, CredentialsFile};
 use crate::open_store::OpenStore;
 use crate::services::Services;
@@ -113,6 +113,10 @@ fn print(banner: &Banner<'_>, root: &Credentials, ready: Ready, added: &AddedSet
         tracing::warn!("{TRIAL}");
         text.push_str(&format!("\n  WARNING  {TRIAL}\n"));
         json["trial"] = true.into();
+    }
+    // Unlike the optimization level, this is the same for all of minikv's crates in a build.
+    if cfg!(debug_assertions) {
+        text.push_str(&format!("\n  WARNING  {UNOPTIMIZED}\n"));
     }
     let text = match ready {
         Ready::Text => text,

@@ -1,11 +1,36 @@
 //! Starts and stops: a second process, a signal, wrong settings, other credentials.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::Child;
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::process::{Server, fails, http, minikv, ok, run};
+
+#[test]
+fn banner_warns_only_if_the_build_is_not_optimized() {
+    let dir = tempfile::tempdir().unwrap();
+    // Unlike `MINIKV_BINARY`, this binary has the profile of the test.
+    let mut server = Command::new(env!("CARGO_BIN_EXE_minikv"))
+        .args(["--s3-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0"])
+        .current_dir(dir.path())
+        .env_clear()
+        .env("MINIKV_STORE_SEGMENT_MIB", "8")
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let mut stdout = BufReader::new(server.stdout.take().unwrap());
+    let mut banner = String::new();
+    stdout.read_line(&mut banner).unwrap();
+    kill_process(Pid::from_child(&server), Signal::TERM).unwrap();
+    stdout.read_to_string(&mut banner).unwrap();
+    assert!(server.wait().unwrap().success(), "{banner}");
+    let warns = banner.contains("WARNING  this build is not optimized");
+    assert_eq!(warns, cfg!(debug_assertions), "{banner}");
+}
 
 /// The error names the process that serves the directory.
 #[test]
