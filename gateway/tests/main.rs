@@ -51,6 +51,7 @@ mod recover;
 mod release_0_4;
 mod replication;
 mod rewind;
+mod rust_library;
 mod secrets;
 mod sso;
 mod standby;

@@ -1,7 +1,6 @@
 //! A program that runs a server through the Rust API of release 0.4.
 
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 
 use minikv::auth::access_key::KeyStore;
@@ -20,31 +19,7 @@ use minikv_tests::Poller;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::runtime::Runtime;
 
-use crate::process::{ok, run, text};
-
-const IS_CHILD: &str = "RUNS_IN_ITS_OWN_PROCESS";
-
-/// Runs the named test again in a new process and directory, because a server takes over the logging
-/// and the signals of its process.
-fn in_own_process(name: &str, variables: &[(&str, &str)], test: fn()) {
-    if std::env::var_os(IS_CHILD).is_some() {
-        return test();
-    }
-    let home = tempfile::tempdir().unwrap();
-    let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", &format!("release_0_4::{name}")])
-        .current_dir(home.path())
-        .env_clear()
-        .env(IS_CHILD, "1")
-        .envs(variables.iter().copied())
-        .output()
-        .unwrap();
-    let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
-    assert!(
-        output.status.success() && stdout.contains("1 passed"),
-        "{stdout}{stderr}"
-    );
-}
+use crate::process::{in_own_process, ok, run};
 
 #[test]
 fn server_takes_its_kms_from_the_variables_of_the_process() {
@@ -58,7 +33,7 @@ fn server_takes_its_kms_from_the_variables_of_the_process() {
         ("MINIKV_STORE_SEGMENT_MIB", "8"),
     ];
     in_own_process(
-        "server_takes_its_kms_from_the_variables_of_the_process",
+        "release_0_4::server_takes_its_kms_from_the_variables_of_the_process",
         &variables,
         || {
             let read = || load(&ConfigArguments::default(), &Environment::of_process());
@@ -81,38 +56,43 @@ fn server_takes_its_kms_from_the_variables_of_the_process() {
 
 #[test]
 fn reload_applies_the_users_of_the_config_file() {
-    in_own_process("reload_applies_the_users_of_the_config_file", &[], || {
-        std::fs::write(
-            "users.toml",
-            "[[users]]\naccess-key = 'ALICE'\nsecret-key = 'a-long-secret-8812'",
-        )
-        .unwrap();
-        let given = ConfigArguments {
-            config: Some("users.toml".into()),
-            ..ConfigArguments::default()
-        };
-        let runtime = Runtime::new().unwrap();
-        let keys: Arc<KeyStore> = runtime.block_on(async {
-            let node = Node::start(Env::real(), NodeOptions::new(Path::new("data")))
-                .await
-                .unwrap();
-            let root = node.kv().root_credentials().await.unwrap();
-            let ring = KeyRing::new("main", keyring::new_key()).unwrap();
-            let ops = OpContext::new(GatewayStore::local(node.kv()), &root, ring);
-            let reload = Reload {
-                hangups: Hangups::catch().unwrap(),
-                read_again: Box::new(move || load(&given, &Environment::default())),
-                config: Config::default(),
-                users: Users::new(node.kv(), ops.clone(), None, &root.access_key),
-                certificate: Arc::default(),
+    in_own_process(
+        "release_0_4::reload_applies_the_users_of_the_config_file",
+        &[],
+        || {
+            std::fs::write(
+                "users.toml",
+                "[[users]]\naccess-key = 'ALICE'\nsecret-key = 'a-long-secret-8812'",
+            )
+            .unwrap();
+            let given = ConfigArguments {
+                config: Some("users.toml".into()),
+                ..ConfigArguments::default()
             };
-            tokio::spawn(async move {
-                let _running = node;
-                reload.run().await;
+            let runtime = Runtime::new().unwrap();
+            let keys: Arc<KeyStore> = runtime.block_on(async {
+                let node = Node::start(Env::real(), NodeOptions::new(Path::new("data")))
+                    .await
+                    .unwrap();
+                let root = node.kv().root_credentials().await.unwrap();
+                let ring = KeyRing::new("main", keyring::new_key()).unwrap();
+                let ops = OpContext::new(GatewayStore::local(node.kv()), &root, ring);
+                let reload = Reload {
+                    hangups: Hangups::catch().unwrap(),
+                    read_again: Box::new(move || load(&given, &Environment::default())),
+                    config: Config::default(),
+                    users: Users::new(node.kv(), ops.clone(), None, &root.access_key),
+                    certificate: Arc::default(),
+                };
+                tokio::spawn(async move {
+                    let _running = node;
+                    reload.run().await;
+                });
+                ops.keys().clone()
             });
-            ops.keys().clone()
-        });
-        kill_process(getpid(), Signal::HUP).unwrap();
-        Poller::within_secs(30).until_blocking("the user is known", || keys.get("ALICE").is_some());
-    });
+            kill_process(getpid(), Signal::HUP).unwrap();
+            Poller::within_secs(30)
+                .until_blocking("the user is known", || keys.get("ALICE").is_some());
+        },
+    );
 }

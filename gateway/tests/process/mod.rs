@@ -96,6 +96,30 @@ pub fn run_examples(dir: &Path, page: &str) -> String {
     text(&output.stdout)
 }
 
+const IS_CHILD: &str = "RUNS_IN_ITS_OWN_PROCESS";
+
+/// Runs the named test again in a new process and directory, because a server takes over the logging
+/// and the signals of its process.
+pub fn in_own_process(name: &str, variables: &[(&str, &str)], test: fn()) {
+    if std::env::var_os(IS_CHILD).is_some() {
+        return test();
+    }
+    let home = tempfile::tempdir().unwrap();
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", name])
+        .current_dir(home.path())
+        .env_clear()
+        .env(IS_CHILD, "1")
+        .envs(variables.iter().copied())
+        .output()
+        .unwrap();
+    let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
+    assert!(
+        output.status.success() && stdout.contains("1 passed"),
+        "{stdout}{stderr}"
+    );
+}
+
 pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
