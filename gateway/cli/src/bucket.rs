@@ -63,7 +63,7 @@ enum BucketCommand {
     Versioning(Box<versioning::VersioningArgs>),
     /// Manage the snapshots of a versioned bucket; `bucket rewind` restores one
     Snapshot(Box<bucket_snapshot::BucketSnapshotArgs>),
-    /// Restore a versioned bucket or a prefix to an earlier time or a snapshot
+    /// Restore a versioned bucket or a prefix to an earlier time or a bucket snapshot
     Rewind(Box<rewind::RewindArgs>),
     /// Delete an empty bucket, or any bucket with --force
     #[command(

@@ -30,7 +30,7 @@ pub struct RewindArgs {
     /// A time ago, such as 1h30m or 7d; a date; or a time such as 2026-12-24T10:00:00+01:00. The default zone is UTC
     #[arg(long, value_name = "TIME", value_parser = time_argument::parse, group = "moment")]
     to: Option<u64>,
-    /// Restore this snapshot instead of a time
+    /// Restore this bucket snapshot instead of a time
     #[arg(long, value_name = "NAME", group = "moment")]
     snapshot: Option<String>,
     /// List the changes without making them

@@ -344,7 +344,7 @@ impl Encoder<'_, '_> {
             ),
             (
                 "minikv_lifecycle_protected",
-                "Expired items kept because an object lock or snapshot protects them",
+                "Expired items kept because an object lock or bucket snapshot protects them",
                 counts.protected,
             ),
             (
