@@ -1,4 +1,4 @@
-"""The differences that are intended. Each name is a row of the table in docs/guides/from-minio.md."""
+"""The differences that are intended. Each name is a row of the table in docs/reference/minio.md."""
 
 import json
 from collections.abc import Callable

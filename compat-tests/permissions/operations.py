@@ -21,7 +21,7 @@ ACTIONS = """
 """
 # MinIO lacks these sub-resources, and takes a DELETE of one for DeleteBucket.
 MISSING = {"analytics", "intelligent-tiering", "inventory", "metrics", "ownershipControls", "publicAccessBlock"}
-# For these operations and policies, minikv decides differently. Each name is a row of the table in docs/guides/from-minio.md.
+# For these operations and policies, minikv decides differently. Each name is a row of the table in docs/reference/minio.md.
 INTENDED = {
     ("ListObjectVersions", "Deny ListBucketVersions"): "Version actions",
     ("GetObjectAcl", "Deny GetObject*"): "Denials with wildcards",

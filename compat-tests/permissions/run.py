@@ -144,9 +144,9 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--decisions", type=int, default=10_000)
     arguments = parser.parse_args()
-    manual = (Path(__file__).parents[2] / "docs/guides/from-minio.md").read_text()
+    manual = (Path(__file__).parents[2] / "docs/reference/minio.md").read_text()
     for name in [*INTENDED, *INTENDED_FOR_ANONYMOUS, *operations.INTENDED.values()]:
-        assert f"| {name} |" in manual, f"docs/guides/from-minio.md does not list {name!r}"
+        assert f"| {name} |" in manual, f"docs/reference/minio.md does not list {name!r}"
     counts, ports = Counter[str](), free_ports()
     for has_ldap in (False, True):
         with ExitStack() as stack:

@@ -1,7 +1,7 @@
 //! With a bit flipped anywhere on the disk, no wrong byte is served, nothing that exists is
 //! reported as absent, and nothing panics.
 //!
-//! Elsewhere: the exact impact of each kind of damage (`damage.rs`, docs/operations/damage.md).
+//! Elsewhere: the exact impact of each kind of damage (`damage.rs`, docs/reference/damage-by-file.md).
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! One test for each row of the tables in docs/operations/damage.md. Each flips one bit in one kind of record
+//! One test for each row of the tables in docs/reference/damage-by-file.md. Each flips one bit in one kind of record
 //! or file, and checks exactly what is still served, what is rejected with which message, and what
 //! `status` reports.
 //!

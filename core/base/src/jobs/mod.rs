@@ -7,7 +7,7 @@
 //! * every reported error is counted, and a job that keeps failing is logged as a warning and listed by [`Jobs::statuses`];
 //! * a job that has ended is no longer listed as failing, unless it ended with a panic.
 //!
-//! Elsewhere: when errors make a job failing (`health`), when a step runs (`runner`), the list of jobs (docs/operations/background-jobs.md).
+//! Elsewhere: when errors make a job failing (`health`), when a step runs (`runner`), the list of jobs (docs/reference/background-jobs.md).
 
 mod error;
 mod health;

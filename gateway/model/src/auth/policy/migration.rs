@@ -1,6 +1,6 @@
 //! Finds the parts of a policy from MinIO that have a different effect in minikv.
 //!
-//! Elsewhere: the list of these differences (`docs/guides/from-minio.md`), and the comparison with a MinIO
+//! Elsewhere: the list of these differences (`docs/reference/minio.md`), and the comparison with a MinIO
 //! server (`compat-tests/permissions`).
 
 use super::conditions::Condition;
