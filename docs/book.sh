@@ -23,7 +23,7 @@ mkdir "$work/src"
 cd "$root"
 cp -rL --parents ./*.md docs docker proto/minikv packaging/helm/minikv/values.yaml "$work/src"
 grep -oP '\]\(\.\./\.\./\K[^)]+\.rs' docs/internals/reliability.md | sort -u | xargs cp --parents -t "$work/src"
-cp docs/book.toml "$work"
+cp docs/book.toml docs/book.css "$work"
 # The sidebar is the index without its descriptions. The index is also a page, after the introduction.
 sed -e 's|^## |# |; s|\.md): .*|.md)|; s|](|](docs/|; s|](docs/\.\./|](|' \
   -e '/^\[Introduction]/a [All pages](docs/README.md)' docs/README.md >"$work/src/SUMMARY.md"
