@@ -3,6 +3,7 @@
 //! The route table rejects an operation that is not implemented here, so s3s's default method is
 //! never reached.
 
+use futures::future::BoxFuture;
 use minikv_service::ops::OpContext;
 use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result};
@@ -24,14 +25,27 @@ impl Wire {
     }
 }
 
+type Translated<'a, Output> = BoxFuture<'a, S3Result<S3Response<Output>>>;
+
 macro_rules! translated {
     ($($method:ident: $input:ident -> $output:ident = $module:ident;)*) => {
         #[async_trait::async_trait]
         impl S3 for Wire {
             $(
-                async fn $method(&self, request: S3Request<$input>) -> S3Result<S3Response<$output>> {
-                    let call = S3Call::of(&request)?;
-                    $module::$method(&self.ctx, &call, request.input).await.map_err(|error| call.fail(error))
+                // This is the signature that `async_trait` generates. Under its lifetime bounds, rustc
+                // cannot cache the proof that a future is `Send`, so an inner function boxes the future.
+                fn $method<'life0, 'async_trait>(&'life0 self, request: S3Request<$input>) -> Translated<'async_trait, $output>
+                where
+                    'life0: 'async_trait,
+                    Self: 'async_trait,
+                {
+                    fn translate(ctx: &OpContext, request: S3Request<$input>) -> Translated<'_, $output> {
+                        Box::pin(async move {
+                            let call = S3Call::of(&request)?;
+                            $module::$method(ctx, &call, request.input).await.map_err(|error| call.fail(error))
+                        })
+                    }
+                    translate(&self.ctx, request)
                 }
             )*
 
