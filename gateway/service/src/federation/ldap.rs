@@ -16,6 +16,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use ldap3::{
     Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, StdStream, ldap_escape,
 };
@@ -263,29 +264,31 @@ impl LdapClient {
 
 impl LdapConnection<'_> {
     /// Referrals are not followed.
-    async fn search(
-        &mut self,
-        base: &str,
+    fn search<'a>(
+        &'a mut self,
+        base: &'a str,
         scope: Scope,
-        filter: &str,
-        attributes: &[&str],
-    ) -> Result<Vec<SearchEntry>, SignInError> {
-        let what = format!("searching {base}");
-        let search = async {
-            let found = self.ldap.search(base, scope, filter, attributes).await?;
-            Ok((
-                found.0.into_iter().map(SearchEntry::construct).collect(),
-                found.1,
-            ))
-        };
-        let response = request(&what, search).await;
-        self.is_broken |= response.is_err();
-        let (entries, result) = response?;
-        match result.rc {
-            0 => Ok(entries),
-            NO_SUCH_OBJECT if scope == Scope::Base => Ok(Vec::new()),
-            _ => Err(failed(&what, result)),
-        }
+        filter: &'a str,
+        attributes: &'a [&str],
+    ) -> BoxFuture<'a, Result<Vec<SearchEntry>, SignInError>> {
+        Box::pin(async move {
+            let what = format!("searching {base}");
+            let search = async {
+                let found = self.ldap.search(base, scope, filter, attributes).await?;
+                Ok((
+                    found.0.into_iter().map(SearchEntry::construct).collect(),
+                    found.1,
+                ))
+            };
+            let response = request(&what, search).await;
+            self.is_broken |= response.is_err();
+            let (entries, result) = response?;
+            match result.rc {
+                0 => Ok(entries),
+                NO_SUCH_OBJECT if scope == Scope::Base => Ok(Vec::new()),
+                _ => Err(failed(&what, result)),
+            }
+        })
     }
 
     async fn check_bases(&mut self) -> Result<(), SignInError> {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use minikv_base::ids::BucketId;
 use minikv_cluster::kv::{ChangeFilter, ChangeKind, KeyChange, KvError, SharedTable};
 use minikv_model::object::event_object::{EventObject, lacks_record};
@@ -76,23 +77,27 @@ impl Notifier {
     }
 
     /// Returns `false` if the event was dropped.
-    async fn send(&self, change: &KeyChange) -> Result<bool, SendError> {
-        let unavailable = |error: KvError| SendError::Store(error.to_string());
-        let object = self.object(change).await.map_err(unavailable)?;
-        let message = self.rules.with_sources(&self.target, |sources| {
-            self.message(sources, change, &object)
-        });
-        let Some(message) = message.flatten() else {
-            return Ok(true);
-        };
-        let delivery = self.sender.send(&message).await?;
-        if delivery == Delivery::TooLarge {
-            self.drops
-                .record(&self.rules.kv, &self.target, &message)
-                .await
-                .map_err(unavailable)?;
-        }
-        Ok(delivery == Delivery::Accepted)
+    ///
+    /// Boxed, so that an event holds little memory while it waits for its slot.
+    fn send<'a>(&'a self, change: &'a KeyChange) -> BoxFuture<'a, Result<bool, SendError>> {
+        Box::pin(async move {
+            let unavailable = |error: KvError| SendError::Store(error.to_string());
+            let object = self.object(change).await.map_err(unavailable)?;
+            let message = self.rules.with_sources(&self.target, |sources| {
+                self.message(sources, change, &object)
+            });
+            let Some(message) = message.flatten() else {
+                return Ok(true);
+            };
+            let delivery = self.sender.send(&message).await?;
+            if delivery == Delivery::TooLarge {
+                self.drops
+                    .record(&self.rules.kv, &self.target, &message)
+                    .await
+                    .map_err(unavailable)?;
+            }
+            Ok(delivery == Delivery::Accepted)
+        })
     }
 
     /// Reads the version only if the event needs more than the feed has.
@@ -197,7 +202,6 @@ impl Receiver for Notifier {
 
     async fn take_or_drop(&self, change: &KeyChange) -> Result<bool, SendError> {
         let _slot = self.slots.acquire().await;
-        // Boxed, so that an event holds little memory while it waits for its slot.
-        Box::pin(self.send(change)).await
+        self.send(change).await
     }
 }

@@ -31,10 +31,9 @@ pub(in crate::ops) async fn find<'a>(
         return ResolvedBucket::new(vault, Cow::Borrowed(caller), asked, Bucket::clone(&cached.bucket), Suspensions::default());
     });
     if caller.role != PrincipalRole::Root && !caller.ignores_suspension() {
-        // Boxed, so that this future stays small for callers that do not take this branch.
         let mut suspensions = Suspensions::default();
         let found = find_confirmed(vault, caller, &name, asked, &mut suspensions);
-        let (confirmed, facts) = Box::pin(found).await.map_err(unseen)?;
+        let (confirmed, facts) = found.await.map_err(unseen)?;
         return ResolvedBucket::new(vault, confirmed, asked, facts, suspensions);
     }
     let facts = if names_tenant(caller, &name) {
@@ -61,29 +60,33 @@ fn unseen(caller: &Caller, error: OpError) -> OpError {
 
 /// Reads bucket and caller from one view of the directory, so a revocation or suspension applies to
 /// every request that starts after it is acknowledged.
-async fn find_confirmed<'a>(
-    vault: &GuardedStore,
+///
+/// Boxed, so that `find` stays small for callers that do not need this.
+fn find_confirmed<'a: 'b, 'b>(
+    vault: &'b GuardedStore,
     caller: &'a Caller,
-    name: &str,
-    asked: &BucketRef,
-    suspensions: &mut Suspensions,
-) -> Result<(Cow<'a, Caller>, Bucket), OpError> {
-    let failed = |error| OpError::kv(error, &asked.name, "");
-    let identities = &vault.identities;
-    let read = vault.store.bucket_and_identity(name).await;
-    let (facts, revision) = read.map_err(failed)?;
-    let caller = caller.as_now(identities.confirm(caller.principal(), revision).await?);
-    let of_caller = identities.suspension(caller.tenant, revision).await;
-    suspensions.of_caller = of_caller.map_err(failed)?;
-    suspension::check(suspensions, &caller, AccessKind::Read)?;
-    let facts = facts.ok_or_else(|| no_such_bucket(&asked.name))?;
-    suspensions.of_bucket = if facts.tenant == caller.tenant {
-        suspensions.of_caller
-    } else {
-        let of_bucket = identities.suspension(facts.tenant, revision).await;
-        of_bucket.map_err(failed)?
-    };
-    Ok((caller, facts))
+    name: &'b str,
+    asked: &'b BucketRef,
+    suspensions: &'b mut Suspensions,
+) -> BoxFuture<'b, Result<(Cow<'a, Caller>, Bucket), OpError>> {
+    Box::pin(async move {
+        let failed = |error| OpError::kv(error, &asked.name, "");
+        let identities = &vault.identities;
+        let read = vault.store.bucket_and_identity(name).await;
+        let (facts, revision) = read.map_err(failed)?;
+        let caller = caller.as_now(identities.confirm(caller.principal(), revision).await?);
+        let of_caller = identities.suspension(caller.tenant, revision).await;
+        suspensions.of_caller = of_caller.map_err(failed)?;
+        suspension::check(suspensions, &caller, AccessKind::Read)?;
+        let facts = facts.ok_or_else(|| no_such_bucket(&asked.name))?;
+        suspensions.of_bucket = if facts.tenant == caller.tenant {
+            suspensions.of_caller
+        } else {
+            let of_bucket = identities.suspension(facts.tenant, revision).await;
+            of_bucket.map_err(failed)?
+        };
+        Ok((caller, facts))
+    })
 }
 
 pub(super) fn no_such_bucket(name: &str) -> OpError {

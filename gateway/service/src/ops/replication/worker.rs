@@ -6,6 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use http::Method;
 use minikv_cluster::kv::{ChangeFilter, ChangeKind, KeyChange, KvError};
 use minikv_model::object::event_object::EventObject;
@@ -125,56 +126,63 @@ impl ReplicationLink {
             &self.site.requests
         };
         let _slot = slots.acquire().await;
-        // Boxed, so that a change holds little memory while it waits for its slot.
-        Box::pin(self.try_change(change, timing)).await
+        self.try_change(change, timing).await
     }
 
-    async fn try_change(&self, change: &KeyChange, timing: Timing) -> Result<(), SendError> {
-        let (key, version) = (String::from_utf8_lossy(&change.key), client_id_in(change));
-        let source = VersionToReplicate {
-            key: &key,
-            version: &version,
-            revision: change.revision,
-        };
-        let step = Step::Change(change.group, change.position);
-        let Some(mut attempt) = self.tries.lock().begin(&key, step, timing) else {
-            return Ok(());
-        };
-        let is_version = matches!(change.kind, ChangeKind::Put | ChangeKind::DeleteMarker);
-        attempt.is_repairable = !is_version;
-        let resync = self.resyncs().filter(|_| is_version);
-        if let Some(is_asked) = resync {
-            if !attempt.is_retry() {
-                self.tries.lock().revive(&key, Step::Compare);
+    /// Boxed, so that a change holds little memory while it waits for its slot.
+    fn try_change<'a>(
+        &'a self,
+        change: &'a KeyChange,
+        timing: Timing,
+    ) -> BoxFuture<'a, Result<(), SendError>> {
+        Box::pin(async move {
+            let (key, version) = (String::from_utf8_lossy(&change.key), client_id_in(change));
+            let source = VersionToReplicate {
+                key: &key,
+                version: &version,
+                revision: change.revision,
+            };
+            let step = Step::Change(change.group, change.position);
+            let Some(mut attempt) = self.tries.lock().begin(&key, step, timing) else {
+                return Ok(());
+            };
+            let is_version = matches!(change.kind, ChangeKind::Put | ChangeKind::DeleteMarker);
+            attempt.is_repairable = !is_version;
+            let resync = self.resyncs().filter(|_| is_version);
+            if let Some(is_asked) = resync {
+                if !attempt.is_retry() {
+                    self.tries.lock().revive(&key, Step::Compare);
+                }
+                // Older versions go first, because a version cannot be inserted below a newer one.
+                let mut older = self
+                    .versions_here(&key)
+                    .await
+                    .map_err(ReplicateError::from)?;
+                older.retain(|version| version.revision < change.revision);
+                self.bring_up(&key, &older, Cause::Walk { is_asked }, timing)
+                    .await?;
             }
-            // Older versions go first, because a version cannot be inserted below a newer one.
-            let mut older = self
-                .versions_here(&key)
-                .await
-                .map_err(ReplicateError::from)?;
-            older.retain(|version| version.revision < change.revision);
-            self.bring_up(&key, &older, Cause::Walk { is_asked }, timing)
-                .await?;
-        }
-        let is_unsure = resync.is_some() || attempt.is_retry() || self.is_unsure(change.time_ms);
-        let result = self.carry(change, source, is_unsure, &mut attempt).await;
-        if result.as_ref().is_err_and(ReplicateError::needs_client) {
-            self.counts.skipped.fetch_add(1, Ordering::Relaxed);
-        }
-        if self.settle(source, &attempt, result).await? != Some(true) {
-            return Ok(());
-        }
-        self.counts.sent.fetch_add(1, Ordering::Relaxed);
-        if !self.is_listed(source) {
-            return Ok(());
-        }
-        // If this fails, the failure stays listed until a resync, and the change must not be resent.
-        self.doubt_until(change.time_ms + 1);
-        if is_version {
-            self.unlist(source).await
-        } else {
-            self.recheck(&key, &version).await
-        }
+            let is_unsure =
+                resync.is_some() || attempt.is_retry() || self.is_unsure(change.time_ms);
+            let result = self.carry(change, source, is_unsure, &mut attempt).await;
+            if result.as_ref().is_err_and(ReplicateError::needs_client) {
+                self.counts.skipped.fetch_add(1, Ordering::Relaxed);
+            }
+            if self.settle(source, &attempt, result).await? != Some(true) {
+                return Ok(());
+            }
+            self.counts.sent.fetch_add(1, Ordering::Relaxed);
+            if !self.is_listed(source) {
+                return Ok(());
+            }
+            // If this fails, the failure stays listed until a resync, and the change must not be resent.
+            self.doubt_until(change.time_ms + 1);
+            if is_version {
+                self.unlist(source).await
+            } else {
+                self.recheck(&key, &version).await
+            }
+        })
     }
 
     /// Replicates one change, which the destination may already have if `is_unsure`. Returns whether

@@ -63,6 +63,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use futures::future::BoxFuture;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityView, Kv, KvError};
 use minikv_model::auth::access_key::{AccessKey, KeyLookup, KeyStore};
@@ -232,8 +233,7 @@ impl Identities {
                 false => Ok(who.clone()),
             };
         }
-        // Boxed, so that the future of the usual case stays small.
-        let now = Box::pin(self.read(&who.access_key)).await?;
+        let now = self.read(&who.access_key).await?;
         let same = now.filter(|key| {
             let now = key.principal().member.as_ref();
             now.is_some_and(|now| now.secret == member.secret)
@@ -259,21 +259,26 @@ impl Identities {
     }
 
     /// Reads a key from the directory and caches it.
-    async fn read(&self, access_key: &str) -> Result<Option<Arc<AccessKey>>, KvError> {
-        let found = self.kv.identities(|view| look_up(view, access_key)).await?;
-        let Some(found) = found.filter(|found| !self.has_expired(found.key.expires_ms)) else {
-            self.keys.forget(access_key);
-            return Ok(None);
-        };
-        let known = self.keys.get(access_key);
-        if found.key.secret.is_locked(&self.ring.read()) {
-            return Err(KvError::Unavailable(LOCKED.to_owned()));
-        }
-        let key = self.to_key(access_key, found, known.as_deref());
-        let key = key.map_err(KvError::Damaged)?;
-        let key = Arc::new(key);
-        self.keys.remember(&key);
-        Ok(Some(key))
+    fn read<'a>(
+        &'a self,
+        access_key: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Arc<AccessKey>>, KvError>> {
+        Box::pin(async move {
+            let found = self.kv.identities(|view| look_up(view, access_key)).await?;
+            let Some(found) = found.filter(|found| !self.has_expired(found.key.expires_ms)) else {
+                self.keys.forget(access_key);
+                return Ok(None);
+            };
+            let known = self.keys.get(access_key);
+            if found.key.secret.is_locked(&self.ring.read()) {
+                return Err(KvError::Unavailable(LOCKED.to_owned()));
+            }
+            let key = self.to_key(access_key, found, known.as_deref());
+            let key = key.map_err(KvError::Damaged)?;
+            let key = Arc::new(key);
+            self.keys.remember(&key);
+            Ok(Some(key))
+        })
     }
 
     /// `known`: the cached key. Its secret does not have to be decrypted again if it is unchanged.

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{
     EngineError, IdentityChange, IdentityView, KvError, ListWindow, SUSPENSION_ROWS, SUSPENSIONS,
@@ -140,27 +141,31 @@ impl Identities {
         let cached = self.suspensions.read().get(tenant, revision);
         match cached {
             Some(known) => Ok(known),
-            // Boxed, so that the future of the usual case stays small.
-            None => Box::pin(self.read_suspension(tenant)).await,
+            None => self.read_suspension(tenant).await,
         }
     }
 
-    async fn read_suspension(&self, tenant: TenantId) -> Result<Option<Suspension>, KvError> {
-        let one = ListWindow {
-            rows: 1,
-            ..ListWindow::FIRST
-        };
-        let look = |view: &IdentityView<'_>| -> Result<_, EngineError> {
-            let has_any = !view.kind_page(SUSPENSION_ROWS, &one)?.items.is_empty();
-            Ok((view.revision()?, has_any, read(view, tenant)?))
-        };
-        let (revision, has_any, found) = self.kv.identities(look).await?;
-        self.suspensions.write().add(SuspensionCache {
-            revision,
-            has_any,
-            tenants: BTreeMap::from([(tenant, found)]),
-        });
-        Ok(found)
+    fn read_suspension(
+        &self,
+        tenant: TenantId,
+    ) -> BoxFuture<'_, Result<Option<Suspension>, KvError>> {
+        Box::pin(async move {
+            let one = ListWindow {
+                rows: 1,
+                ..ListWindow::FIRST
+            };
+            let look = |view: &IdentityView<'_>| -> Result<_, EngineError> {
+                let has_any = !view.kind_page(SUSPENSION_ROWS, &one)?.items.is_empty();
+                Ok((view.revision()?, has_any, read(view, tenant)?))
+            };
+            let (revision, has_any, found) = self.kv.identities(look).await?;
+            self.suspensions.write().add(SuspensionCache {
+                revision,
+                has_any,
+                tenants: BTreeMap::from([(tenant, found)]),
+            });
+            Ok(found)
+        })
     }
 
     /// Like `confirm_now`, and also returns the suspension of the caller's tenant.
