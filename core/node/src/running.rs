@@ -106,7 +106,7 @@ impl Node {
         env: Env,
         options: NodeOptions,
     ) -> BoxFuture<'static, Result<Arc<Node>, StartError>> {
-        Box::pin(start::start(env, options, start::StartPurpose::Serve))
+        start::start(env, options, start::StartPurpose::Serve)
     }
 
     /// Like `start`, but no TTL, lifecycle rule, upload expiry or snapshot schedule takes effect.
@@ -117,7 +117,7 @@ impl Node {
     ) -> BoxFuture<'static, Result<Arc<Node>, StartError>> {
         options.lifecycle = None;
         options.limits.upload_expiry = Duration::from_millis(u64::MAX);
-        Box::pin(start::start(env, options, start::StartPurpose::Trial))
+        start::start(env, options, start::StartPurpose::Trial)
     }
 
     pub(super) fn new(parts: NodeComponents) -> Arc<Node> {

@@ -22,6 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use futures::future::BoxFuture;
 use minikv_base::env::disk::{DirLock, Disk};
 use minikv_base::env::{Env, task};
 use minikv_base::ids::{GroupId, NodeId};
@@ -67,16 +68,18 @@ pub(super) enum StartPurpose {
 }
 
 /// Starts a node on a thread of its own, because it reads and writes files.
-pub(super) async fn start(
+pub(super) fn start(
     env: Env,
     options: NodeOptions,
     purpose: StartPurpose,
-) -> Result<Arc<Node>, StartError> {
-    let started = task::spawn_thread("node-start", open(env, options, purpose)).await;
-    started.unwrap_or_else(|error| {
-        Err(StartError::Io {
-            what: "startup was interrupted".to_owned(),
-            cause: io::Error::other(error),
+) -> BoxFuture<'static, Result<Arc<Node>, StartError>> {
+    Box::pin(async move {
+        let started = task::spawn_thread("node-start", open(env, options, purpose)).await;
+        started.unwrap_or_else(|error| {
+            Err(StartError::Io {
+                what: "startup was interrupted".to_owned(),
+                cause: io::Error::other(error),
+            })
         })
     })
 }
