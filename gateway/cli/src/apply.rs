@@ -7,7 +7,8 @@ use http::Method;
 use minikv_admin::http::declared::{AppliedChanges, MAX_BYTES, PATH};
 use minikv_model::config::Environment;
 use minikv_model::object::text::Syntax;
-use minikv_service::declared::{DeclaredState, file};
+use minikv_server::declared_file;
+use minikv_service::declared::DeclaredState;
 use minikv_service::ops::apply::{AppliedChange, ApplyOptions, ExistingItems, FieldChange};
 use minikv_service::tenancy::identity::change::SHARED_POLICY_WARNING;
 use serde_json::{Value, json};
@@ -50,10 +51,10 @@ pub async fn run(args: ApplyArgs, output: Output) -> Result<(), Failure> {
         .map(|path| {
             let text =
                 value_file::read_text(&path, Syntax::Toml).map_err(|failure| failure.what)?;
-            for warning in file::warnings(&text) {
+            for warning in declared_file::warnings(&text) {
                 output.warning(&warning);
             }
-            file::from_text(&text, value_file::name(&path), &environment)
+            declared_file::from_text(&text, value_file::name(&path), &environment)
         })
         .transpose();
     let state = state.map_err(|why| Failure::new(Exit::Usage, why))?;

@@ -12,13 +12,14 @@ use minikv_cluster::kv::Kv;
 use minikv_model::auth::caller::Caller;
 use minikv_model::config::{Config, ConfigError, Environment, ServerRole};
 use minikv_model::object::name::check_bucket_name;
-use minikv_service::declared::{DeclaredBucket, DeclaredState, file};
+use minikv_service::declared::{DeclaredBucket, DeclaredState};
 use minikv_service::ops::OpContext;
 use minikv_service::ops::apply::{ApplyOptions, apply_state};
 use minikv_service::tenancy::audit::Audit;
 use minikv_service::tenancy::identity::change::{ChangeError, SHARED_POLICY_WARNING};
 
 use crate::bucket_directories::BucketDirectories;
+use crate::declared_file;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -69,7 +70,7 @@ impl StartupState {
         let declared = config
             .apply
             .as_ref()
-            .map(|path| file::read(path, &Environment::of_process()));
+            .map(|path| declared_file::read(path, &Environment::of_process()));
         Ok(Some(StartupState {
             declared: declared
                 .transpose()

@@ -20,6 +20,7 @@ pub mod cluster;
 pub mod credentials;
 pub mod data_dir;
 mod declared;
+pub mod declared_file;
 pub mod descriptors;
 pub mod drives;
 pub mod error;

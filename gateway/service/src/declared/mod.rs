@@ -5,7 +5,6 @@
 //! Elsewhere: comparing it with the store, and making the changes (`ops::apply`).
 
 mod bucket;
-pub mod file;
 mod schedule;
 mod values;
 

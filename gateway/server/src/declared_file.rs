@@ -7,10 +7,9 @@ use std::path::Path;
 use minikv_model::config::size::parse_rate;
 use minikv_model::config::{Environment, text_file};
 use minikv_model::object::text::Syntax;
+use minikv_service::declared::{DeclaredKey, DeclaredState, DeclaredTarget};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-use super::{DeclaredKey, DeclaredState, DeclaredTarget};
 
 /// Logs the file's warnings.
 pub fn read(path: &Path, environment: &Environment) -> Result<DeclaredState, String> {
