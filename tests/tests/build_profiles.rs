@@ -1,4 +1,4 @@
-//! Checks the build profiles in the workspace's `Cargo.toml`.
+//! Checks the settings in `Cargo.toml` and `Cargo.lock` that shorten the build.
 
 #![allow(clippy::unwrap_used)]
 
@@ -16,4 +16,14 @@ fn distributed_binary_is_fully_optimized() {
             .and_then(|settings| settings["opt-level"].as_integer());
         assert_eq!(level, Some(3), "{package} in [profile.dist.package]");
     }
+}
+
+/// A plain `cargo update` selects the ICU back end again.
+#[test]
+fn domain_names_are_parsed_without_icu() {
+    let lock = std::fs::read_to_string(root().join("Cargo.lock")).unwrap();
+    assert!(
+        !lock.contains("name = \"icu_normalizer\""),
+        "run `cargo update -p idna_adapter --precise 1.1.0`"
+    );
 }
