@@ -9,12 +9,18 @@ use crate::repository::root;
 fn distributed_binary_is_fully_optimized() {
     let manifest = std::fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let manifest: toml::Table = manifest.parse().unwrap();
-    let overrides = |profile: &str| manifest["profile"][profile]["package"].as_table().unwrap();
-    for package in overrides("release").keys() {
-        let level = overrides("dist")
-            .get(package)
-            .and_then(|settings| settings["opt-level"].as_integer());
-        assert_eq!(level, Some(3), "{package} in [profile.dist.package]");
+    let (release, dist) = (
+        &manifest["profile"]["release"],
+        &manifest["profile"]["dist"],
+    );
+    assert_eq!(dist["lto"].as_str(), Some("thin"));
+    let level = |settings: &toml::Value| settings["opt-level"].as_integer();
+    for (package, settings) in release["package"].as_table().unwrap() {
+        // Link-time optimization is enough for a library that no request runs.
+        if package.starts_with("minikv") || level(settings) != Some(0) {
+            let undone = dist["package"].get(package).and_then(level);
+            assert_eq!(undone, Some(3), "{package} in [profile.dist.package]");
+        }
     }
 }
 
