@@ -208,6 +208,7 @@ fn export_from_a_backup_needs_only_the_requested_data() {
     }
 
     assert_eq!(cli(dir, "export demo/w --backup vault --list").trim(), "");
+    rejected(dir, "export demo/w one --backup vault", "has no demo/w");
     let older = format!("--backup vault --name {}", first["name"].as_str().unwrap());
     cli(dir, &format!("export demo/w one {older}"));
     rejected(dir, &format!("export demo all {older}"), "demo/rotten: ");

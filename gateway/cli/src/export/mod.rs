@@ -135,6 +135,12 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
                 BackupReader::open(place, &args.bucket, args.name.as_deref(), output).await?;
             let export = BackupExport::new(&reader, bucket, output).await?;
             let done = into_directory(dir, export.all(prefix, dir)).await?;
+            let has_found_nothing = done.written + done.there + done.failed == 0;
+            if has_found_nothing && dir.is_some() && !prefix.is_empty() && !done.is_incomplete {
+                let what = format!("backup {} has no {}", reader.name(), visible(from));
+                return Err(Failure::new(Exit::NotFound, what)
+                    .fix("check the key, or choose an earlier backup with --name"));
+            }
             (done, Some(reader.name().to_owned()))
         }
         None => (from_server(&args, bucket, prefix, dir, output).await?, None),
