@@ -78,41 +78,49 @@ async fn upload_rate(node: Arc<Node>, len: u64, only_to_log: bool) -> f64 {
     };
     join_all((0..IN_FLIGHT / len).map(client)).await;
     node.shutdown(Duration::from_secs(10)).await;
-    let after = |bytes: u64| ended.borrow()[(bytes / len) as usize];
-    let took = after(WARM_UP + MEASURED).since(after(WARM_UP));
-    MEASURED as f64 / 1e6 / took.as_secs_f64()
+    // The log completes uploads in batches, so the time between two single uploads would be noisy.
+    let ended = ended.into_inner();
+    let measured = &ended[(WARM_UP / len) as usize..][..(MEASURED / len) as usize];
+    let (earlier, later) = measured.split_at(measured.len() / 2);
+    let lags = later.iter().zip(earlier).map(|(to, from)| to.since(*from));
+    let half = lags.sum::<Duration>() / later.len() as u32;
+    MEASURED as f64 / 2e6 / half.as_secs_f64()
 }
 
-/// The lowest ratio of the actual rate to that of the log alone.
-fn least_gain(drives: usize, timing: Timing) -> f64 {
-    let mut least = f64::INFINITY;
-    for data_dir in [DataDir::Mirrored, DataDir::OnOwnNvme] {
-        for mib in [1, 4] {
-            let [log, actual] = [true, false].map(|only_to_log| {
-                run(1, async move {
-                    let node = start(drives, timing, data_dir).await;
-                    upload_rate(node, mib << 20, only_to_log).await
-                })
-            });
-            println!(
-                "{drives} drives, {data_dir:?}, {mib} MiB: {actual:.0} MB/s, {log:.0} through the log alone"
-            );
-            least = least.min(actual / log);
-        }
-    }
-    least
+/// The ratio of the actual rate to that of the log alone.
+fn gain(drives: usize, timing: Timing, data_dir: DataDir, mib: u64) -> f64 {
+    let [log, actual] = [true, false].map(|only_to_log| {
+        run(1, async move {
+            let node = start(drives, timing, data_dir).await;
+            upload_rate(node, mib << 20, only_to_log).await
+        })
+    });
+    println!(
+        "{drives} drives, {data_dir:?}, {mib} MiB: {actual:.0} MB/s, {log:.0} through the log alone"
+    );
+    actual / log
 }
 
 #[test]
 #[ignore = "slow"]
-fn many_nvme_drives_take_three_times_as_much_as_the_log() {
-    let gain = least_gain(24, Timing::NVME);
-    assert!(gain >= 3.0, "{gain}");
+fn many_nvme_drives_take_several_times_as_much_as_the_log() {
+    for (data_dir, mib, least) in [
+        (DataDir::OnOwnNvme, 1, 3.0),
+        (DataDir::OnOwnNvme, 4, 3.0),
+        (DataDir::Mirrored, 4, 3.0),
+        // Most packs include one of the mirror's drives, which the log keeps busy.
+        (DataDir::Mirrored, 1, 2.4),
+    ] {
+        assert!(gain(24, Timing::NVME, data_dir, mib) >= least);
+    }
 }
 
 #[test]
 #[ignore = "slow"]
 fn hard_disks_take_as_much_as_the_log() {
-    let gain = least_gain(6, Timing::HARD_DISK);
-    assert!(gain >= 0.95, "{gain}");
+    for data_dir in [DataDir::Mirrored, DataDir::OnOwnNvme] {
+        for mib in [1, 4] {
+            assert!(gain(6, Timing::HARD_DISK, data_dir, mib) >= 0.95);
+        }
+    }
 }
