@@ -6,6 +6,7 @@
 //! * a promoted standby equals the hold of its last complete round, or a later hold;
 //! * no fault that the cluster tolerates stops the follower.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,8 +26,6 @@ use crate::standby::{
 };
 
 const PAUSE: Duration = Duration::from_secs(2);
-/// A node ends its oldest hold when it has more than this many.
-const MAX_HOLDS: usize = 4;
 
 /// The seeds in between include those of regression tests, whose histories must not change.
 pub fn is_drawn(seed: u64) -> bool {
@@ -145,9 +144,7 @@ impl StandbySite {
     /// Runs the last round. The returned task checks the promotions, and needs no cluster.
     pub async fn finish(self) -> Result<task::JoinHandle<Result<(), String>>, String> {
         self.catch_up().await.map_err(failed)?;
-        clock::timeout(SETTLE_TIMEOUT, self.end_abandoned_holds())
-            .await
-            .map_err(|_| failed("cannot end its holds"))?;
+        end_abandoned_holds(&self.nodes).await;
         Ok(task::spawn(async move {
             let last = (self.disk, self.primary.link.into_inner().holds);
             for (disk, holds) in self.after_storm.into_iter().chain([last]) {
@@ -157,22 +154,22 @@ impl StandbySite {
             Ok(())
         }))
     }
+}
 
-    /// The holds of interrupted rounds would delay the audit for five minutes, so displace them.
-    async fn end_abandoned_holds(&self) {
-        let displace = |node: Arc<Node>| async move {
-            let mut holds = Vec::new();
-            for _ in 0..MAX_HOLDS {
-                holds.extend(node.begin_backup().await.ok());
-            }
-            for hold in &holds {
-                node.end_backup(hold.id).await;
-            }
-            holds.len()
-        };
-        while self.nodes.command(self.nodes.intact()[0], displace).await != Some(MAX_HOLDS) {
-            clock::sleep(PAUSE).await;
+/// The hold of an interrupted round keeps packed runs for five minutes, which is longer than the audit
+/// waits for their release.
+async fn end_abandoned_holds(nodes: &Nodes) {
+    let end_holds = |node: Arc<Node>| async move {
+        let conditions = node.conditions().await;
+        let holds = conditions.values().flat_map(|condition| &condition.holds);
+        let ids: BTreeSet<u64> = holds.map(|hold| hold.id).collect();
+        for id in ids {
+            node.end_backup(id).await;
         }
+    };
+    // Each node ends at least its own holds, even if messages are lost. A node that is down has none.
+    for node in nodes.intact() {
+        nodes.command(node, end_holds).await;
     }
 }
 
@@ -203,4 +200,35 @@ async fn check_promotion(disk: &SimDisk, holds: &[HeldRows]) -> Result<(), Check
 
 fn failed(why: impl std::fmt::Display) -> String {
     format!("the standby failed: {why}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::drive_audit::flush;
+    use crate::cluster::nodes::fixed_limits;
+    use crate::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
+
+    /// Seed 900005: the holds of a crashed standby outlasted the audit.
+    #[test]
+    fn packed_runs_are_released_once_abandoned_holds_are_ended() {
+        minikv_sim::run(1, async {
+            let cluster = ThreeNodes::with_drives(1, fixed_limits(), 2).await;
+            cluster.put(1, "key", LARGE).await;
+            flush(&cluster.nodes, 1).await.unwrap();
+            for node in 1..=3 {
+                let hold = |node: Arc<Node>| async move { node.begin_backup().await };
+                cluster.nodes.command(node, hold).await.unwrap().unwrap();
+            }
+            cluster.put(1, "key", SMALL).await;
+            let release_time = 3 * fixed_limits().release_after;
+            clock::sleep(release_time).await;
+            let unsettled = cluster.node(1).unsettled_storage(&[]).unwrap();
+            let is_held = |line: &String| line.ends_with("items to be released");
+            assert!(unsettled.iter().any(is_held), "{unsettled:?}");
+
+            end_abandoned_holds(&cluster.nodes).await;
+            cluster.settle(release_time).await;
+        });
+    }
 }
