@@ -2,8 +2,9 @@
 
   bench/run.sh transfers [--minio BINARY] [--minikv BINARY] [--gib N] [ROW...]
 
-Run `cargo build --release -p minikv -p s3load` first. Needs `openssl`, and three times N GiB in MINIKV_BENCH_DIR or a temporary
-directory. Each cell has its own server, and includes background work. The AWS CLI signs its payloads over HTTP, but not over TLS.
+Run `cargo build --release -p minikv -p s3load` first. Needs `openssl`, and six times N GiB in MINIKV_BENCH_DIR or a temporary
+directory. Each cell has its own server, and includes background work. The servers of a row work at the same time, because the speed
+of a virtual machine changes from minute to minute. The AWS CLI signs its payloads over HTTP, but not over TLS.
 """
 
 import argparse
@@ -11,9 +12,9 @@ import http.client
 import os
 import ssl
 import subprocess
-import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -118,16 +119,18 @@ def running(name: str, binary: str, has_tls: bool, objects: int) -> Iterator[Tar
             yield Target(Server(pid, port, http_port), certificate, objects)
 
 
-def measure(row: Row, target: Target) -> str:
+def prepare(row: Row, target: Target) -> None:
     if row.needs_objects:
         put(target)
     os.sync()
     target.server.wait_until_idle()
-    before, began = cpu_seconds(target.server.pid), time.monotonic()
+
+
+def measure(row: Row, target: Target) -> str:
+    before = cpu_seconds(target.server.pid)
     row.work(target)
-    seconds, gigabytes = time.monotonic() - began, target.objects * OBJECT_MIB * MIB / 1e9
     target.server.wait_until_idle()
-    return f"{(cpu_seconds(target.server.pid) - before) / gigabytes:.2f} ({1000 * gigabytes / seconds:.0f})"
+    return f"{(cpu_seconds(target.server.pid) - before) / (target.objects * OBJECT_MIB * MIB / 1e9):.2f}"
 
 
 def main() -> None:
@@ -142,12 +145,13 @@ def main() -> None:
     binaries = {"minikv": args.minikv} | ({"MinIO": args.minio} if args.minio else {})
     has_sha = not {"sha_ni", "sha2"}.isdisjoint(Path("/proc/cpuinfo").read_text().split())
     print(f"The CPU has {'' if has_sha else 'no '}SHA extensions.\n")
-    print(f"| CPU-s/GB (MB/s) | {' | '.join(binaries)} |\n{'|---' * (len(binaries) + 1)}|")
+    print(f"| CPU-s/GB | {' | '.join(binaries)} |\n{'|---' * (len(binaries) + 1)}|")
     for row in (ROWS[name] for name in args.rows or ROWS):
-        cells = []
-        for name, binary in binaries.items():
-            with running(name, binary, row.has_tls, args.gib * 1024 // OBJECT_MIB) as target:
-                cells.append(measure(row, target))
+        with ExitStack() as stack, ThreadPoolExecutor() as threads:
+            objects = args.gib * 1024 // OBJECT_MIB
+            targets = [stack.enter_context(running(name, binary, row.has_tls, objects)) for name, binary in binaries.items()]
+            list(threads.map(partial(prepare, row), targets))
+            cells = list(threads.map(partial(measure, row), targets))
         print(f"| {row.title} | {' | '.join(cells)} |", flush=True)
 
 
