@@ -231,7 +231,7 @@ pub async fn delete(
 
 /// The write may be one of a batch, whose buckets can have several owners.
 pub(super) fn count(ctx: &OpContext, caller: &Caller, name: &KeyName, counts: TrafficCounts) {
-    ctx.meter().count_keys(caller, [(&*name.bucket, counts)]);
+    ctx.meter().count_in(caller, &name.bucket, counts);
 }
 
 pub(super) async fn refused(

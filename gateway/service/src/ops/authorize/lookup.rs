@@ -75,6 +75,9 @@ fn find_confirmed<'a: 'b, 'b>(
         let read = vault.store.bucket_and_identity(name).await;
         let (facts, revision) = read.map_err(failed)?;
         let caller = caller.as_now(identities.confirm(caller.principal(), revision).await?);
+        if identities.has_no_suspensions(revision) {
+            return Ok((caller, facts.ok_or_else(|| no_such_bucket(&asked.name))?));
+        }
         let of_caller = identities.suspension(caller.tenant, revision).await;
         suspensions.of_caller = of_caller.map_err(failed)?;
         suspension::check(suspensions, &caller, AccessKind::Read)?;

@@ -129,6 +129,13 @@ pub(super) fn customer(view: &IdentityView<'_>, by: Rights<'_>, name: &str) -> L
 
 #[doc(hidden)]
 impl Identities {
+    /// Whether no tenant is suspended at an identity revision that the request has read, or at a
+    /// later one. False if that is not known yet.
+    pub(crate) fn has_no_suspensions(&self, revision: u64) -> bool {
+        let cache = self.suspensions.read();
+        cache.revision >= revision && !cache.has_any
+    }
+
     /// A tenant's suspension at an identity revision that the request has read, or at a later one.
     pub(crate) async fn suspension(
         &self,

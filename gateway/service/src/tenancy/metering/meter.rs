@@ -129,10 +129,15 @@ impl Meter {
             while let Some((_, more)) = keys.next_if(|(next, _)| *next == bucket) {
                 counts += more;
             }
-            let owner = caller.buckets().tenant_of(bucket);
-            if let Some(meter) = owner.and_then(|owner| self.for_tenant(caller, owner)) {
-                meter.count(counts);
-            }
+            self.count_in(caller, bucket, counts);
+        }
+    }
+
+    /// Counts for the owner of one of the buckets that the request has resolved.
+    pub(crate) fn count_in(&self, caller: &Caller, bucket: &str, counts: TrafficCounts) {
+        let owner = caller.buckets().tenant_of(bucket);
+        if let Some(meter) = owner.and_then(|owner| self.for_tenant(caller, owner)) {
+            meter.count(counts);
         }
     }
 
