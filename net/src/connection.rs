@@ -17,15 +17,15 @@ use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::future::{BoxFuture, Either, select};
+use futures::future::{Either, select};
 use futures::task::AtomicWaker;
 use http::HeaderMap;
 use minikv_base::env::net::TrafficClass;
-use minikv_base::env::{clock, task};
+use minikv_base::env::clock;
 use minikv_base::ids::NodeId;
 use parking_lot::Mutex;
 use prost::Message;
@@ -33,7 +33,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::Shared;
-use crate::bursts::Bursts;
 use crate::grpc::{self, MessageStream};
 use crate::peer::Peer;
 use crate::queue::Queue;
@@ -145,9 +144,6 @@ pub(crate) struct Outgoing {
     long: Option<Bytes>,
     /// The trailers that end a response. `None` for a request.
     trailers: Option<HeaderMap>,
-    /// Set while nothing is queued. It delays the next write if a burst of messages is expected.
-    pause: Option<BoxFuture<'static, ()>>,
-    bursts: Bursts,
 }
 
 impl Outgoing {
@@ -158,8 +154,6 @@ impl Outgoing {
             gathered: BytesMut::new(),
             long: None,
             trailers: None,
-            pause: None,
-            bursts: Bursts::default(),
         }
     }
 
@@ -177,12 +171,10 @@ impl Outgoing {
             // A `BytesMut` grows as needed.
             let _ = frame.encode(&mut self.gathered);
         }
-        let mut messages = 0;
         while self.gathered.len() < GATHER {
             let Some(message) = self.queue.pop(&self.connection) else {
                 break;
             };
-            messages += 1;
             match message.between {
                 None => put_frame_header(message.len(), &mut self.gathered),
                 Some((from, to)) => put_passed_header(from, to, message.len(), &mut self.gathered),
@@ -193,9 +185,6 @@ impl Outgoing {
                 break;
             }
             self.gathered.put_slice(&message.tail);
-        }
-        if messages > 0 {
-            self.bursts.record_write(messages, clock::now());
         }
     }
 }
@@ -244,12 +233,6 @@ impl http_body::Body for Outgoing {
         if let Some(long) = this.long.take() {
             return data(long);
         }
-        if let Some(pause) = &mut this.pause {
-            if this.bursts.is_expected(clock::now()) {
-                ready!(pause.as_mut().poll(context));
-            }
-            this.pause = None;
-        }
         this.connection.writer.register(context.waker());
         let is_ended = this.connection.is_ended.load(Ordering::Acquire);
         this.gather();
@@ -259,7 +242,6 @@ impl http_body::Body for Outgoing {
         match (is_ended, this.trailers.take()) {
             (false, trailers) => {
                 this.trailers = trailers;
-                this.pause = Some(Box::pin(task::after_ready_tasks()));
                 Poll::Pending
             }
             (true, Some(trailers)) => Poll::Ready(Some(Ok(http_body::Frame::trailers(trailers)))),

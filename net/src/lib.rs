@@ -22,7 +22,6 @@
 )]
 
 mod accept;
-mod bursts;
 mod connection;
 mod deframer;
 mod dial;

@@ -243,16 +243,6 @@ pub async fn yield_now() {
     .await;
 }
 
-/// Waits until this thread has run its other ready tasks, or a few dozen of them. Unlike `yield_now`,
-/// this includes the tasks that they wake, and wakes no other thread. Use it to let a batch form.
-pub async fn after_ready_tasks() {
-    if sim::active() {
-        return yield_now().await;
-    }
-    #[allow(clippy::disallowed_methods, reason = "not in a simulation")]
-    tokio::task::yield_now().await;
-}
-
 fn panic_message(payload: &(dyn Any + Send)) -> String {
     match payload.downcast_ref::<&str>() {
         Some(message) => (*message).to_owned(),
