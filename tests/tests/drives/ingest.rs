@@ -104,14 +104,10 @@ fn gain(drives: usize, timing: Timing, data_dir: DataDir, mib: u64) -> f64 {
 #[test]
 #[ignore = "slow"]
 fn many_nvme_drives_take_several_times_as_much_as_the_log() {
-    for (data_dir, mib, least) in [
-        (DataDir::OnOwnNvme, 1, 3.0),
-        (DataDir::OnOwnNvme, 4, 3.0),
-        (DataDir::Mirrored, 4, 3.0),
-        // Most packs include one of the mirror's drives, which the log keeps busy.
-        (DataDir::Mirrored, 1, 2.4),
-    ] {
-        assert!(gain(24, Timing::NVME, data_dir, mib) >= least);
+    for data_dir in [DataDir::Mirrored, DataDir::OnOwnNvme] {
+        for mib in [1, 4] {
+            assert!(gain(24, Timing::NVME, data_dir, mib) >= 3.0);
+        }
     }
 }
 

@@ -20,7 +20,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{Stream, TryStreamExt, stream};
-use minikv_base::env::clock;
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::{KvError, Refusal, Staged};
 use minikv_proto::append::take_lease;
@@ -279,12 +278,10 @@ impl RoutedStager {
                 // An empty body has no run to claim.
                 BodyRoute::Drives(_) if run.len == 0 => self.route = BodyRoute::Log,
                 BodyRoute::Drives(appender) => {
-                    let began = clock::now();
-                    match steps::waits(WaitStep::Stage, group, appender.finish(&run)).await {
-                        Ok(files) => {
-                            self.drives.note_finished_run(run.len, began.elapsed());
-                            self.route = BodyRoute::Appended(files);
-                        }
+                    let finish = steps::waits(WaitStep::Stage, group, appender.finish(&run));
+                    let finished = self.drives.time_run(run.len, finish).await;
+                    match finished {
+                        Ok(files) => self.route = BodyRoute::Appended(files),
                         Err(error) => self.leave_drives(error).await?,
                     }
                 }

@@ -5,6 +5,9 @@
 //! number doubles while they are, and halves once the drives are saturated. Without credit, a rare run
 //! probes the drives.
 //!
+//! A mirrored log shares its drives with the packs, and a body costs them several times more in the log
+//! than as a run. It is therefore bypassed for as long as many runs are being written.
+//!
 //! Always true: such a body never waits for memory or a lease, and leaves most memory to larger ones.
 
 use std::time::Duration;
@@ -12,11 +15,16 @@ use std::time::Duration;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::memory;
 use minikv_storage::log::Log;
+use parking_lot::Mutex;
 
 use super::{Drives, MemoryShare};
 
 /// A hard disk takes longer for a write and an fsync.
 const FAST: Duration = Duration::from_millis(10);
+/// A run may also wait for earlier ones, if the drives write those at this rate: 2 GB/s, like a log on NVMe.
+const FAST_BYTES_PER_MICROSECOND: u64 = 2000;
+/// This much in unfinished runs would fill the log's queue again.
+const BUSY_BYTES: u64 = 32 << 20;
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 const RUN_COST: u32 = 2;
 const MAX_CREDIT: u32 = 64 * RUN_COST;
@@ -24,6 +32,8 @@ const MAX_CREDIT: u32 = 64 * RUN_COST;
 #[derive(Default)]
 pub(super) struct Overflow {
     credit: u32,
+    /// The bytes of small runs that are complete, and not durable yet.
+    finishing: u64,
     probed_at: Option<Instant>,
     has_warned: bool,
 }
@@ -41,8 +51,10 @@ impl Overflow {
         is_due
     }
 
-    fn note_run(&mut self, took: Duration) {
-        let earned = if took < FAST {
+    /// `ahead` is the value of `finishing` before the run.
+    fn note_run(&mut self, took: Duration, ahead: u64) {
+        let queued = Duration::from_micros(ahead / FAST_BYTES_PER_MICROSECOND);
+        let earned = if took < FAST + queued {
             RUN_COST * 2
         } else {
             RUN_COST / 2
@@ -51,10 +63,41 @@ impl Overflow {
     }
 }
 
+/// Counts a run in `Overflow::finishing` until it is dropped.
+struct FinishingRun<'a> {
+    overflow: &'a Mutex<Overflow>,
+    len: u64,
+    ahead: u64,
+}
+
+impl<'a> FinishingRun<'a> {
+    fn new(overflow: &'a Mutex<Overflow>, len: u64) -> FinishingRun<'a> {
+        let mut state = overflow.lock();
+        let ahead = state.finishing;
+        state.finishing += len;
+        FinishingRun {
+            overflow,
+            len,
+            ahead,
+        }
+    }
+}
+
+impl Drop for FinishingRun<'_> {
+    fn drop(&mut self) {
+        self.overflow.lock().finishing -= self.len;
+    }
+}
+
 impl Drives {
     /// The memory for a body that is not above the threshold, if it should go to the drives anyway.
     pub(crate) fn admit_overflow(&self, log: &Log, len: u64) -> Option<MemoryShare> {
-        if len < self.direct_threshold()? / 4 || !log.is_blob_queue_full(len) {
+        if len < self.direct_threshold()? / 4 {
+            return None;
+        }
+        let is_busy = self.direct.overflow.lock().finishing >= BUSY_BYTES;
+        let is_bypassed = is_busy && log.is_mirrored();
+        if !is_bypassed && !log.is_blob_queue_full(len) {
             return None;
         }
         let mut overflow = self.direct.overflow.lock();
@@ -75,11 +118,20 @@ impl Drives {
         overflow.admit(clock::now()).then_some(share)
     }
 
-    /// Records how long a run took to become durable after its last byte.
-    pub(crate) fn note_finished_run(&self, len: u64, took: Duration) {
-        if self.direct_threshold().is_some_and(|most| len <= most) {
-            self.direct.overflow.lock().note_run(took);
+    /// Awaits `finish`, which makes a run durable after its last byte, and records how long that took.
+    pub(crate) async fn time_run<T, E>(
+        &self,
+        len: u64,
+        finish: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let is_small = self.direct_threshold().is_some_and(|most| len <= most);
+        let (overflow, began) = (&self.direct.overflow, clock::now());
+        let run = is_small.then(|| FinishingRun::new(overflow, len));
+        let finished = finish.await?;
+        if let Some(run) = &run {
+            overflow.lock().note_run(began.elapsed(), run.ahead);
         }
+        Ok(finished)
     }
 }
 
@@ -93,7 +145,7 @@ mod tests {
             let mut overflow = Overflow::default();
             let mut round = |at: Instant, ms: u64| {
                 let runs = (0..1000).filter(|_| overflow.admit(at)).count();
-                (0..runs).for_each(|_| overflow.note_run(Duration::from_millis(ms)));
+                (0..runs).for_each(|_| overflow.note_run(Duration::from_millis(ms), 0));
                 runs
             };
             let now = clock::now();
@@ -107,5 +159,24 @@ mod tests {
             );
             assert_eq!(round(now + PROBE_EVERY, 16), 1);
         });
+    }
+
+    #[test]
+    fn run_that_waits_for_others_is_fast_if_the_drives_outrun_a_log() {
+        for (ms, ahead_mib, is_fast) in [(16, 100, true), (16, 4, false), (80, 100, false)] {
+            let mut overflow = Overflow::default();
+            overflow.note_run(Duration::from_millis(ms), ahead_mib << 20);
+            assert_eq!(overflow.credit > RUN_COST, is_fast, "{ms} ms");
+        }
+    }
+
+    #[test]
+    fn run_counts_as_finishing_until_it_is_dropped() {
+        let overflow = Mutex::new(Overflow::default());
+        let first = FinishingRun::new(&overflow, 3);
+        let second = FinishingRun::new(&overflow, 4);
+        assert_eq!((first.ahead, second.ahead), (0, 3));
+        drop(first);
+        assert_eq!(overflow.lock().finishing, 4);
     }
 }

@@ -404,6 +404,12 @@ impl Log {
         self.shared.admission.is_full(Stream::Blob, bytes)
     }
 
+    /// Whether the log is in a mirrored data directory, and so shares its disks with the packs.
+    #[doc(hidden)]
+    pub fn is_mirrored(&self) -> bool {
+        self.shared.disk.mirror_copies(&self.shared.dir).is_some()
+    }
+
     /// Waits until a command of this size may be routed to its group's leader, on any node. This is
     /// not a permit for this node's log. Hold it until the command has a result.
     pub async fn admit_command(&self, bytes: usize) -> Result<Permit, LogError> {
