@@ -31,6 +31,12 @@ pub const PACK_TIME: Duration = Duration::from_secs(10);
 const BYTES_PER_FILE: usize = 64;
 /// Recording progress adds at most this fraction to the bytes written.
 const DATA_PER_MANIFEST_BYTE: u64 = 16;
+/// Heartbeats write about this much per minute, within the limits below.
+const HEARTBEAT_BYTES_PER_MINUTE: u64 = 16 << 20;
+const MIN_HEARTBEAT_SECONDS: u64 = 60;
+/// On a slow disk, heartbeats renew the hold, which lasts five minutes. After 15 minutes without one,
+/// `prune` takes the backup for dead.
+const MAX_HEARTBEAT_SECONDS: u64 = 180;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -159,13 +165,23 @@ pub fn pack_target(written: u64, parallel: usize, writable_in_time: u64) -> u64 
         .clamp(MIN_PACK_BYTES, MAX_PACK_BYTES)
 }
 
-/// After how many more bytes this unfinished manifest is worth writing again.
-pub fn save_interval(run: &Manifest, pack_target: u64) -> u64 {
+/// About how long this unfinished manifest's file is.
+pub fn estimated_len(run: &Manifest) -> u64 {
     let pages = run.pages.iter().chain(&run.resume.pages);
     let files: usize = pages.map(|page| 1 + page.packs.len()).sum();
     let indexes: usize = run.resume.packs.iter().map(|pack| pack.page.len()).sum();
-    let len = (files * BYTES_PER_FILE + indexes) as u64;
+    (files * BYTES_PER_FILE + indexes) as u64
+}
+
+/// After how many more bytes an unfinished manifest of this length is worth writing again.
+pub fn save_interval(len: u64, pack_target: u64) -> u64 {
     (len * DATA_PER_MANIFEST_BYTE).max(pack_target / 2)
+}
+
+/// After how long it is written again anyway, to show that the backup is running.
+pub fn heartbeat_interval(len: u64) -> Duration {
+    let seconds = len * 60 / HEARTBEAT_BYTES_PER_MINUTE;
+    Duration::from_secs(seconds.clamp(MIN_HEARTBEAT_SECONDS, MAX_HEARTBEAT_SECONDS))
 }
 
 #[cfg(test)]
@@ -242,6 +258,12 @@ mod tests {
         assert!(!has_ended(&run));
         run.alive_ms = 0;
         assert!(has_ended(&run));
+    }
+
+    #[test]
+    fn heartbeats_become_rarer_as_the_manifest_grows_but_never_stop() {
+        let seconds = [0, 16, 32, 48, 800].map(|mib| heartbeat_interval(mib << 20).as_secs());
+        assert_eq!(seconds, [60, 60, 120, 180, 180]);
     }
 
     #[test]

@@ -20,7 +20,7 @@ use futures::future::{Either, select};
 use futures::lock::Mutex;
 use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::{BinaryBytes, ProgressBar, ProgressStyle};
-use minikv_base::env::clock;
+use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::GroupId;
 use minikv_node::backup::{HoldRenewal, spaces_of};
 use minikv_service::tenancy::bandwidth::Bandwidth;
@@ -38,8 +38,6 @@ use crate::output::Output;
 
 /// Number of spaces copied concurrently.
 pub const PARALLEL: usize = 6;
-/// Interval of the heartbeats to the destination.
-const ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of unfinished backups whose files are reused.
 const MAX_RESUMED: usize = 3;
 const GO_ON: &str = "run the same command again to resume";
@@ -65,6 +63,8 @@ pub struct RunningBackup<'a> {
     writable_in_time: Cell<u64>,
     /// The value of `written` from which the unfinished manifest should be written again.
     next_save: Cell<u64>,
+    /// When it is written again at the latest.
+    next_heartbeat: Cell<Instant>,
     /// Held while the unfinished manifest is written.
     saving: Mutex<()>,
     bar: ProgressBar,
@@ -108,6 +108,7 @@ pub async fn run(
         written: Cell::default(),
         writable_in_time: Cell::new(u64::MAX),
         next_save: Cell::default(),
+        next_heartbeat: Cell::new(clock::now()),
         saving: Mutex::new(()),
         bar: output.progress_bar(0),
     };
@@ -163,7 +164,10 @@ impl RunningBackup<'_> {
 
     async fn send_heartbeats(&self, renewal: &HoldRenewal) -> Failure {
         loop {
-            clock::sleep(ALIVE_INTERVAL).await;
+            // Every save postpones it.
+            while clock::now() < self.next_heartbeat.get() {
+                clock::sleep_until(self.next_heartbeat.get()).await;
+            }
             let write = Box::pin(self.note_progress());
             let written = match self.place.storage() {
                 // The copy may be waiting for this upload, which can outlast a hold on a slow link.
@@ -197,12 +201,16 @@ impl RunningBackup<'_> {
     }
 
     async fn note_progress(&self) -> Result<(), Failure> {
-        let interval = resume::save_interval(&self.manifest.borrow(), self.pack_target());
+        let len = resume::estimated_len(&self.manifest.borrow());
+        let interval = resume::save_interval(len, self.pack_target());
         self.next_save.set(self.written.get() + interval);
         let _saving = self.saving.lock().await;
         let mut so_far = self.manifest.borrow().clone();
         so_far.alive_ms = clock::wall_ms();
-        so_far.write(self.place, UNFINISHED).await.map(drop)
+        so_far.write(self.place, UNFINISHED).await?;
+        self.next_heartbeat
+            .set(clock::now() + resume::heartbeat_interval(len));
+        Ok(())
     }
 
     async fn copy(&self, full: bool) -> Result<(), Failure> {
