@@ -12,6 +12,8 @@
 //! | `restore` | packs on request, for `minikv restore` |
 //! | `snapshots` | the settings and warnings for snapshots of the data directory |
 //! | `status` | the state of all drives and packs, and this node's metrics |
+//! | `surveys` | collects the surveys of all groups from their leaders |
+//! | `warnings` | the warnings in the status |
 
 mod appends;
 mod commands;
@@ -22,6 +24,8 @@ mod recent;
 mod restore;
 mod snapshots;
 mod status;
+mod surveys;
+mod warnings;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

@@ -8,7 +8,7 @@ use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::DriveId;
 
 use super::DriveManager;
-use super::status::Surveys;
+use super::surveys::Surveys;
 use crate::plan::topology::{NodeReports, Topology};
 
 /// A survey reads every pack row, so it is reused for one millisecond per pack, up to this time.

@@ -3,25 +3,23 @@
 //! Always true: a figure that depends on a group without a responsive leader is marked as incomplete,
 //! never guessed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
-use minikv_base::env::{clock, task};
-use minikv_base::ids::{DriveId, GroupId, NodeId};
+use minikv_base::ids::{DriveId, NodeId};
 use minikv_base::types::KvError;
 use minikv_cluster::pack::DriveMap;
-use minikv_proto::control::{Condition, DataDirSpace, RebuildProgress};
-use minikv_proto::drive::{self as wire, DriveReport, DriveUse, GroupSurvey, ask::What};
+use minikv_proto::control::{Condition, DataDirSpace};
+use minikv_proto::drive::{DriveReport, DriveUse, GroupSurvey};
 use minikv_proto::row::DriveState;
 use minikv_proto::snapshot;
-use minikv_storage::engine::unreadable;
 use minikv_storage::erasure::Scheme;
-use prost::Message;
 
+use super::surveys::Surveys;
+use super::warnings::{add_causes, add_warnings, explain_remote_drives};
 use super::{DriveManager, Freshness};
 use crate::plan::health::{self, lowest};
 use crate::plan::outlook::{self, PackTotals};
@@ -32,8 +30,6 @@ use crate::plan::space::DriveSpace;
 use crate::plan::topology::{DriveInfo, NodeReports, Topology, report_of};
 use crate::plan::{home, placement};
 
-/// A survey reads every pack row of the node's groups.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Drives that cannot take a pack of this size count as full.
 const SMALL_PACK: u64 = 4 << 20;
 
@@ -186,26 +182,6 @@ pub struct DriveMetrics {
     pub repacked_bytes: u64,
     pub rebuilt_bytes: u64,
     pub degraded_reads: u64,
-}
-
-/// The surveys of the groups whose leaders responded.
-#[derive(Clone)]
-pub(super) struct Surveys {
-    pub found: Vec<GroupSurvey>,
-    pub missing: Vec<GroupId>,
-    /// One for each node that responded.
-    progress: Vec<RebuildProgress>,
-}
-
-impl Surveys {
-    pub(super) fn complete(self) -> Result<Vec<GroupSurvey>, KvError> {
-        match self.missing.first() {
-            Some(group) => Err(KvError::Unavailable(format!(
-                "the leader of {group} is not responding"
-            ))),
-            None => Ok(self.found),
-        }
-    }
 }
 
 impl DriveManager {
@@ -364,74 +340,6 @@ impl DriveManager {
         }
         reports
     }
-
-    pub(super) async fn survey_all(&self, topology: &Topology) -> Surveys {
-        let online = topology.drives.values().filter(|drive| drive.is_online);
-        let survey = &wire::Survey {
-            online: online.map(|drive| drive.id.0).collect(),
-        };
-        let (mut found, mut progress) = (BTreeMap::new(), Vec::new());
-        // The groups of a node that fails are reported as missing.
-        let mut asked: futures::stream::FuturesUnordered<BoxFuture<_>> = Default::default();
-        asked.push(Box::pin(async {
-            let surveys = self.survey_led(survey).await.ok()?;
-            Some((self.rebuild_progress(&surveys), surveys))
-        }));
-        for node in self.node.other_nodes() {
-            let what = What::Survey(survey.clone());
-            let answer = self.node.drives().ask(node, what, SURVEY_TIMEOUT);
-            asked.push(Box::pin(async {
-                let answer = answer.await.ok()?;
-                Some((RebuildProgress::decode(answer.bytes).ok()?, answer.surveys))
-            }));
-        }
-        let mut missing: Vec<GroupId> = self.node.router.map().groups().collect();
-        // A node that is down is not waited for once the leaders have responded.
-        while !missing.is_empty()
-            && let Some(answer) = futures::StreamExt::next(&mut asked).await
-        {
-            let Some((of_node, surveys)) = answer else {
-                continue;
-            };
-            progress.push(of_node);
-            found.extend(surveys.into_iter().map(|survey| (survey.group, survey)));
-            missing.retain(|group| !found.contains_key(&u32::from(group.0)));
-        }
-        let found = found.into_values().collect();
-        Surveys {
-            found,
-            missing,
-            progress,
-        }
-    }
-
-    /// `surveys` are those of the groups that this node leads.
-    pub(super) fn rebuild_progress(&self, surveys: &[GroupSurvey]) -> RebuildProgress {
-        self.packer.rebuild.lock().progress(surveys, clock::now())
-    }
-
-    /// Surveys the groups that this node leads.
-    pub(super) async fn survey_led(
-        &self,
-        asked: &wire::Survey,
-    ) -> Result<Vec<GroupSurvey>, KvError> {
-        let mut topology = self
-            .node
-            .topology_of(&self.node.drives().map(), &self.node.latest_reports());
-        for drive in topology.drives.values_mut() {
-            drive.is_online = asked.online.contains(&drive.id.0);
-        }
-        let (topology, mut surveys) = (Arc::new(topology), Vec::new());
-        for group in self.node.led_groups() {
-            let (view, topology, id) = (group.read().await?, topology.clone(), group.id);
-            let surveyed = task::blocking(move || health::survey(&*view, id, &topology));
-            surveys.push(surveyed.await.map_err(unreadable)?);
-        }
-        if !asked.online.is_empty() {
-            outlook::discount_stalled(&mut surveys, &self.packer.surveys.lock());
-        }
-        Ok(surveys)
-    }
 }
 
 fn data_dir_bytes(map: &DriveMap, dirs: &BTreeMap<NodeId, DataDirSpace>) -> BTreeMap<u64, u64> {
@@ -579,84 +487,4 @@ fn list_drives(
         );
     }
     drives
-}
-
-/// Says why the drives of a node without replicas are empty, or should be (`plan::home`).
-fn explain_remote_drives(overview: &mut ErasureOverview, listed: &Topology, homes: &BTreeSet<u64>) {
-    let Some(home) = homes.first() else { return };
-    let nodes: BTreeSet<u64> = listed.counted().iter().map(|drive| drive.node).collect();
-    for node in nodes.difference(homes) {
-        let mut drives = overview.status.drives.iter();
-        if !drives.any(|drive| drive.node == *node && drive.fragments > 0) {
-            overview.status.warnings.push(format!(
-                "the drives of node {node} are not used while only node {home} has replicas; add a third node, which needs no drives"
-            ));
-            continue;
-        }
-        let fix = format!("give node {home} drives with enough space, or add a third node");
-        overview.status.warnings.push(format!(
-            "objects may need both nodes until their fragments have moved from node {node} to node {home}; if the move does not finish, {fix}"
-        ));
-        // The operator has started no drain that could be canceled.
-        if let Some(obstacle) = &mut overview.obstacle
-            && let Some(rest) = obstacle.strip_prefix("the drain ")
-            && let Some((cause, _)) = rest.split_once("; ")
-        {
-            *obstacle = format!("the move to node {home} {cause}; {fix}");
-        }
-    }
-}
-
-/// Repeats the overview's causes as warnings, and at the drives that wait because of them.
-fn add_causes(overview: &mut ErasureOverview, topology: &Topology) {
-    let status = &mut overview.status;
-    for drive in &mut status.drives {
-        if drive.condition == DriveCondition::Draining && drive.problem.is_none() {
-            drive.problem.clone_from(&overview.obstacle);
-        }
-    }
-    status.warnings.extend(overview.obstacle.clone());
-    if overview.is_full {
-        status.warnings.push(outlook::why_not_placed(topology));
-    }
-    let snapshots = overview.snapshots.iter();
-    status
-        .warnings
-        .extend(snapshots.flat_map(super::snapshots::warnings));
-    if overview.is_data_dir_unprotected {
-        let fix = super::snapshots::fix_for_unprotected(overview.snapshots.as_ref());
-        status.warnings.push(format!(
-            "minikv keeps one copy of the data directory, and losing it loses all objects, including those on drives; {fix}"
-        ));
-    }
-}
-
-fn add_warnings(status: &mut ErasureStatus, topology: &Topology, reports: &NodeReports) {
-    let mut devices: BTreeMap<(u64, u64), usize> = BTreeMap::new();
-    for drive in topology.counted() {
-        *devices.entry((drive.node, drive.device)).or_default() += 1;
-    }
-    for ((node, _), count) in devices.into_iter().filter(|(_, count)| *count > 1) {
-        status.warnings.push(format!(
-            "{count} drives of node {node} are on the same file system, pool or disk, and count as one failure; put each drive on its own disk, and check that all disks are mounted"
-        ));
-    }
-    for (node, report) in reports {
-        status.warnings.extend(
-            report
-                .warnings
-                .iter()
-                .map(|warning| format!("node {}: {warning}", node.0)),
-        );
-        status.orphan_bytes += report
-            .drives
-            .iter()
-            .map(|drive| drive.orphan_bytes)
-            .sum::<u64>();
-    }
-    if status.orphan_bytes > 0 {
-        status.warnings.push(
-            "the drives keep files that the data directories do not refer to; if you did not run a recovery, the data directories are old copies: put the current ones back, and do not purge. After a recovery, run `minikv drive purge` once `minikv verify` finds no damage".to_owned(),
-        );
-    }
 }

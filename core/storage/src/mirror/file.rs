@@ -7,8 +7,7 @@
 //! * a damaged range is served from memory until it is repaired, and a repair never overwrites a later write.
 
 use std::io;
-use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,11 +15,10 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use minikv_base::env::disk::File;
 use minikv_base::env::memory;
-use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::drive::Leg;
-use super::evidence;
+use super::inode::{Inode, Patch};
 use super::label::DriveId;
 use super::legs::{Mirror, Targets};
 use super::rules::{Effect, Outcome, PAGE};
@@ -30,142 +28,6 @@ use super::workers::{self, Job};
 const MAX_PATCH_BYTES: usize = 64 << 20;
 /// The same for their number in one file, because each read looks at all of them.
 const MAX_PATCHES: usize = 4096;
-
-/// What the handles of one file share.
-pub(super) struct Inode {
-    /// Held during a write, and while a range is copied or repaired.
-    pub writing: tokio::sync::Mutex<()>,
-    /// Held while the length is set.
-    pub resizing: Mutex<()>,
-    is_sstable: bool,
-    preferred_leg: usize,
-    state: Mutex<InodeState>,
-}
-
-#[derive(Default)]
-struct InodeState {
-    /// `None` once the file is removed.
-    path: Option<PathBuf>,
-    /// The numbers of changes that have begun, have ended, and were covered by an fsync.
-    begun: u64,
-    ended: u64,
-    synced: u64,
-    truncations: u64,
-    patches: Vec<Patch>,
-}
-
-/// The correct bytes of a range that is damaged on some legs.
-#[derive(Clone, PartialEq)]
-struct Patch {
-    at: u64,
-    bytes: Bytes,
-    drives: Vec<DriveId>,
-}
-
-impl Patch {
-    fn overlap(&self, range: &Range<u64>) -> Range<u64> {
-        self.at.max(range.start)..(self.at + self.bytes.len() as u64).min(range.end)
-    }
-
-    /// The parts before and after `range`.
-    fn without(self, range: &Range<u64>) -> Vec<Patch> {
-        let cut = self.overlap(range);
-        if cut.is_empty() {
-            return vec![self];
-        }
-        let parts = [
-            0..(cut.start - self.at) as usize,
-            (cut.end - self.at) as usize..self.bytes.len(),
-        ];
-        let patch = |part: Range<usize>| Patch {
-            at: self.at + part.start as u64,
-            bytes: self.bytes.slice(part),
-            drives: self.drives.clone(),
-        };
-        parts
-            .into_iter()
-            .filter(|part| !part.is_empty())
-            .map(patch)
-            .collect()
-    }
-}
-
-/// A change in progress.
-struct Change<'a>(&'a Inode);
-
-impl Drop for Change<'_> {
-    fn drop(&mut self) {
-        self.0.state.lock().ended += 1;
-    }
-}
-
-impl Inode {
-    pub(super) fn new(path: &Path, preferred_leg: usize) -> Arc<Inode> {
-        Arc::new(Inode {
-            writing: tokio::sync::Mutex::default(),
-            resizing: Mutex::default(),
-            is_sstable: evidence::is_sstable(path),
-            preferred_leg,
-            state: Mutex::new(InodeState {
-                path: Some(path.to_owned()),
-                ..InodeState::default()
-            }),
-        })
-    }
-
-    pub(super) fn path(&self) -> Option<PathBuf> {
-        self.state.lock().path.clone()
-    }
-
-    pub(super) fn set_path(&self, path: Option<&Path>) {
-        self.state.lock().path = path.map(Path::to_owned);
-    }
-
-    pub(super) fn is_dirty(&self) -> bool {
-        let state = self.state.lock();
-        state.synced != state.begun
-    }
-
-    pub(super) fn truncations(&self) -> u64 {
-        self.state.lock().truncations
-    }
-
-    fn is_unlinked(&self) -> bool {
-        self.state.lock().path.is_none()
-    }
-
-    fn ended(&self) -> u64 {
-        self.state.lock().ended
-    }
-
-    fn begin_change(&self, range: Range<u64>) -> Change<'_> {
-        let mut state = self.state.lock();
-        state.begun += 1;
-        // The rest of a patch must stay, or a caller that rewrites a range in pieces would copy damage to all legs.
-        let patches = std::mem::take(&mut state.patches).into_iter();
-        state.patches = patches.flat_map(|patch| patch.without(&range)).collect();
-        Change(self)
-    }
-
-    fn apply_patches(&self, buf: &mut [u8], at: u64) {
-        for patch in &self.state.lock().patches {
-            let Range { start, end } = patch.overlap(&(at..at + buf.len() as u64));
-            if start < end {
-                let source = &patch.bytes[(start - patch.at) as usize..(end - patch.at) as usize];
-                buf[(start - at) as usize..(end - at) as usize].copy_from_slice(source);
-            }
-        }
-    }
-
-    fn patch_bytes(&self) -> usize {
-        self.state
-            .lock()
-            .patches
-            .iter()
-            .map(|patch| patch.bytes.len())
-            .sum()
-    }
-}
 
 pub(super) struct MirroredFile {
     mirror: Arc<Mirror>,

@@ -25,6 +25,7 @@ mod drive;
 mod error;
 mod evidence;
 mod file;
+mod inode;
 mod keys;
 mod label;
 mod legs;

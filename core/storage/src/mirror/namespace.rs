@@ -18,7 +18,8 @@ use rustix::io::Errno;
 
 use super::drive::Leg;
 use super::evidence::{FileKind, preferred_leg};
-use super::file::{Inode, MirroredFile};
+use super::file::MirroredFile;
+use super::inode::Inode;
 use super::legs::{Mirror, Targets};
 use super::rules::{Effect, Outcome, Tree};
 use super::workers::Job;

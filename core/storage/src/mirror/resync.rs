@@ -15,7 +15,8 @@ use std::time::Duration;
 use minikv_base::env::disk::{File, Open};
 
 use super::drive::{self, Drive, Leg};
-use super::file::{Inode, MirroredFile};
+use super::file::MirroredFile;
+use super::inode::Inode;
 use super::label::DriveId;
 use super::legs::Mirror;
 use super::namespace::inode_at;

@@ -14,9 +14,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::acl;
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
-use minikv_model::object::conditions::{ConditionResult, ReadConditions};
 use minikv_model::object::copy_plan::{self, Directive};
-use minikv_model::object::encryption::keys::CustomerKey;
 use minikv_model::object::encryption::{Guard, RequestedEncryption};
 use minikv_model::object::etag::unhex;
 use minikv_model::object::name::ObjectKey;
@@ -27,15 +25,13 @@ use minikv_model::object::requester::WriteMethod;
 use minikv_model::object::tags::Tags;
 
 use crate::ops::authorize::AuthorizedBucket;
+use crate::ops::copy_source::{CopySource, find_source, permit_source, readable};
 use crate::ops::encryption::{self, WriteEncryption};
 use crate::ops::error::while_replaced;
 use crate::ops::new_object::{self, NewObject, NewObjectSpec};
 use crate::ops::object_lock::check_lock;
-use crate::ops::reading::Readable;
-use crate::ops::version::{BorrowedVersionRef, VersionAccess, record_of, tags_of};
-use crate::ops::{
-    OpContext, OpError, VersionError, VersionName, VersionReply, VersionResult, lifecycle,
-};
+use crate::ops::version::{VersionAccess, tags_of};
+use crate::ops::{OpContext, OpError, VersionName, VersionReply, VersionResult, lifecycle};
 use crate::store::payload::Payload;
 use crate::store::{
     Coding, Conditions, Hashing, IntakeError, KvError, Lock, NewVersion, Refusal, StoredBody,
@@ -43,18 +39,6 @@ use crate::store::{
 };
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::request_memory::MemoryNeed;
-
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct CopySource {
-    pub bucket: BucketRef,
-    pub key: String,
-    /// None: the newest version.
-    pub version: Option<String>,
-    /// `x-amz-copy-source-if-…`.
-    pub conditions: ReadConditions,
-    /// The client's key, if the source is encrypted with SSE-C.
-    pub customer_key: Option<CustomerKey>,
-}
 
 pub struct CopyObject {
     pub source: CopySource,
@@ -257,69 +241,6 @@ async fn attempt(
         source_version: VersionName::shown(source_bucket, source.id, source.is_null),
     };
     Ok(VersionReply::new(reply, &source))
-}
-
-/// Authorizes the caller to read the source of a copy.
-pub(super) async fn permit_source<'a>(
-    target: &AuthorizedBucket<'a>,
-    source: &'a CopySource,
-) -> Result<VersionAccess<'a>, OpError> {
-    let named = BorrowedVersionRef {
-        bucket: &source.bucket,
-        key: &source.key,
-        version: source.version.as_deref(),
-    };
-    let actions = [Action::GetObject, Action::GetObjectVersion];
-    VersionAccess::find_source(target, actions, named).await
-}
-
-/// Returns the source version and its record, after checking the client's key and the conditions.
-/// In a copy, a failed condition is always 412, never 304.
-pub(super) async fn find_source(
-    ctx: &OpContext,
-    access: &VersionAccess<'_>,
-    source: &CopySource,
-) -> Result<(Version, ObjectRecord), VersionError> {
-    let of_marker = |error| {
-        match error {
-        OpError::MarkerAsked { .. } => {
-            OpError::Request("The source of a copy request may not specifically refer to a delete marker by version id.".to_owned())
-        }
-        other => other,
-    }
-    };
-    let version = access
-        .look_up()
-        .await
-        .map_err(|error| error.map(of_marker))?;
-    let record = record_of(&access.bucket, &version)?;
-    encryption::check(ctx, &version, &record, source.customer_key.as_ref())?;
-    match source
-        .conditions
-        .check(&version.new.etag, version.modified_ms)
-    {
-        ConditionResult::Proceed => Ok((version, record)),
-        _ => Err(OpError::Precondition {
-            condition: "x-amz-copy-source-If-*",
-        }
-        .into()),
-    }
-}
-
-/// The bytes of a copy's source.
-pub(super) fn readable<'a>(
-    access: &'a VersionAccess<'_>,
-    source: &'a CopySource,
-    version: &'a Version,
-    record: &'a ObjectRecord,
-) -> Readable<'a> {
-    Readable {
-        bucket: &access.bucket,
-        version,
-        record,
-        parts: &[],
-        customer_key: source.customer_key.as_ref(),
-    }
 }
 
 /// Where the copy goes.

@@ -20,6 +20,7 @@ mod complete_multipart_upload;
 #[cfg(test)]
 mod confirmation_tests;
 mod copy_object;
+mod copy_source;
 mod create_bucket;
 mod create_multipart_upload;
 mod default_bucket;
@@ -105,7 +106,8 @@ pub use bucket_website::{
 pub use complete_multipart_upload::{
     CompleteMultipartUpload, CompleteReply, complete_multipart_upload,
 };
-pub use copy_object::{CopyObject, CopyReply, CopySource, copy_object};
+pub use copy_object::{CopyObject, CopyReply, copy_object};
+pub use copy_source::CopySource;
 pub use create_bucket::{CreateBucketCall, create_bucket};
 pub use create_multipart_upload::{
     CreateMultipartUpload, CreateUploadReply, create_multipart_upload, create_multipart_upload_if,

@@ -5,7 +5,7 @@ use minikv_model::object::copy_plan;
 use minikv_model::object::encryption::RequestedEncryption;
 use minikv_model::object::encryption::keys::CustomerKey;
 
-use crate::ops::copy_object::{find_source, permit_source, readable};
+use crate::ops::copy_source::{find_source, permit_source, readable};
 use crate::ops::error::while_replaced;
 use crate::ops::upload_part::{PartName, PartTarget};
 use crate::ops::{
