@@ -794,7 +794,7 @@ fn command_line() -> (Vec<String>, Vec<String>) {
     root.build();
     let (mut lines, mut variables) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
     walk(&root, "minikv", &mut lines, &mut variables);
-    for setting in minikv_model::config::settings::settings() {
+    for setting in minikv_config::settings::settings() {
         if !setting.is_flag() && !setting.is_list_of_tables() {
             let of = variables.entry(setting.variable()).or_default();
             of.insert(setting.path.to_owned());

@@ -8,7 +8,7 @@ use lapin::options::{BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareO
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::uri::{AMQPUri, SASLMechanism};
 use lapin::{BasicProperties, Channel, Confirmation, Connection, ErrorKind, ExchangeKind};
-use minikv_model::config::targets::TargetSettings;
+use minikv_config::targets::TargetSettings;
 use minikv_service::outbound::broker::{
     BrokerConnection, BrokerError, BrokerTarget, Delivery, EventMessage,
 };

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use http::Method;
 use minikv_admin::http::declared::{AppliedChanges, MAX_BYTES, PATH};
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_model::object::text::Syntax;
 use minikv_server::declared_file;
 use minikv_service::declared::DeclaredState;

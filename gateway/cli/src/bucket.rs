@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::http::buckets::{AllBuckets, BucketDeletion, Compression, Listed};
+use minikv_config::Environment;
 use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
-use minikv_model::config::Environment;
 use minikv_model::object::compression::Codec;
 use minikv_model::object::name::is_tenant_bucket;
 

@@ -12,7 +12,7 @@ use std::ffi::OsString;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command};
-use minikv_model::config::users::is_word;
+use minikv_config::users::is_word;
 use minikv_model::object::name::split_tenant;
 
 use super::bucket::bucket_name;

@@ -1,7 +1,7 @@
 //! `minikv client-config`: settings for other S3 clients, ready to paste. `config::client_snippets` has the texts.
 
 use clap::{Args, ValueEnum};
-use minikv_model::config::client_snippets::{Access, Endpoint, SnippetClient, snippet};
+use minikv_config::client_snippets::{Access, Endpoint, SnippetClient, snippet};
 
 use super::connection::ConnectionArgs;
 use super::env;

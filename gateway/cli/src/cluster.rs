@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::http::cluster::{ClusterStatus, Invitation};
 use minikv_admin::http::node_name::{NodeName, NodeNameError, find_in};
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_server::cluster::address::parse_node_name;
 use serde::de::DeserializeOwned;
 use serde_json::json;

@@ -1,9 +1,9 @@
 //! `minikv config`: the example file, and the settings that a server would use.
 
 use clap::{Args, Subcommand};
-use minikv_model::config::settings::settings;
-use minikv_model::config::values::SettingValues;
-use minikv_model::config::{Environment, example, load};
+use minikv_config::settings::settings;
+use minikv_config::values::SettingValues;
+use minikv_config::{Environment, example, load};
 
 use super::exit::Failure;
 use super::output::{Output, print};

@@ -15,7 +15,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use minikv_model::config::{Environment, Secret, sources};
+use minikv_config::{Environment, Secret, sources};
 use minikv_server::credentials::{self, CredentialsFile};
 use minikv_server::data_dir::locate;
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use minikv_model::config::{Environment, sources};
+use minikv_config::{Environment, sources};
 use minikv_server::credentials;
 use minikv_server::data_dir::locate;
 

@@ -5,7 +5,7 @@ use std::pin::pin;
 use clap::Args;
 use futures::TryStreamExt;
 use http::Method;
-use minikv_model::config::client_snippets::shell_quoted;
+use minikv_config::client_snippets::shell_quoted;
 use minikv_service::outbound::xml::escaped;
 use serde_json::json;
 

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures::future::{Either, select};
 use minikv_base::env::disk::RealDisk;
-use minikv_model::config::drives::MAX_DRIVES;
+use minikv_config::drives::MAX_DRIVES;
 use minikv_node::stored_node;
 use minikv_server::cluster::member_file::MemberFile;
 use minikv_server::credentials;

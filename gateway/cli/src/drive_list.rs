@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use minikv_model::config::{Environment, drives, home};
+use minikv_config::{Environment, drives, home};
 
 use super::exit::{Exit, Failure};
 

@@ -1,8 +1,8 @@
 //! `minikv env`: the variables that AWS clients read, for `eval "$(minikv env)"`.
 
 use clap::{Args, ValueEnum};
-use minikv_model::config::Environment;
-use minikv_model::config::client_snippets::shell_quoted;
+use minikv_config::Environment;
+use minikv_config::client_snippets::shell_quoted;
 use minikv_server::credentials;
 
 use super::client::endpoint::Endpoint;

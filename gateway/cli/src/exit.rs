@@ -93,8 +93,8 @@ impl Failure {
     }
 }
 
-impl From<minikv_model::config::ConfigError> for Failure {
-    fn from(error: minikv_model::config::ConfigError) -> Failure {
+impl From<minikv_config::ConfigError> for Failure {
+    fn from(error: minikv_config::ConfigError) -> Failure {
         Failure::new(Exit::Config, error.to_string())
     }
 }

@@ -6,7 +6,7 @@
 use clap::Args;
 use http::Method;
 use minikv_admin::http::requests::RequestExplained;
-use minikv_model::config::client_snippets::shell_quoted;
+use minikv_config::client_snippets::shell_quoted;
 use minikv_service::tenancy::audit::search::Search;
 use serde_json::{Value, json};
 

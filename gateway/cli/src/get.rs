@@ -15,7 +15,7 @@ use http::{HeaderMap, Method};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use indicatif::ProgressBar;
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use http::{Method, StatusCode};
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_model::object::span;
 
 use super::client::{CliClient, ClientCall};

@@ -6,9 +6,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, Subcommand};
 use http::Method;
 use minikv_admin::http::providers::{IdentityProviders, ProviderFindings, ProviderRequest};
-use minikv_model::config::provider::{
-    LdapSettings, OidcSettings, ProviderProtocol, ProviderSettings,
-};
+use minikv_config::provider::{LdapSettings, OidcSettings, ProviderProtocol, ProviderSettings};
 use serde_json::{Value, json};
 
 use super::client::ClientCall;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use minikv_base::env::disk::RealDisk;
-use minikv_model::config::kms::{STATIC_KEY, VAULT_ADDR_NAMES};
-use minikv_model::config::{Environment, home, sources};
+use minikv_config::kms::{STATIC_KEY, VAULT_ADDR_NAMES};
+use minikv_config::{Environment, home, sources};
 use minikv_model::object::encryption::ring::RingError;
 use minikv_model::object::encryption::stored_ring::{StoredKey, StoredRing};
 use minikv_node::{StartError, stored_node, stored_version};

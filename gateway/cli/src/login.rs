@@ -17,8 +17,8 @@ use http::Method;
 use minikv_admin::http::console::single_sign_on::{
     Authorization, SessionCredentials, SignInChoice, SignInChoices, SignInRequest,
 };
+use minikv_config::{Environment, Secret};
 use minikv_model::auth::canonical::query_pairs;
-use minikv_model::config::{Environment, Secret};
 use minikv_service::federation::AuthorizationResponse;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use http::Method;
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_service::outbound::xml::{Element, url_decoded};
 
 use super::client::endpoint::Port;

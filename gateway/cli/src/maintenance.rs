@@ -12,7 +12,7 @@ use clap::Args;
 use http::Method;
 use indicatif::{ProgressBar, ProgressStyle};
 use minikv_admin::http::maintenance::{Damage, Upkeep};
-use minikv_model::config::{Environment, sources};
+use minikv_config::{Environment, sources};
 
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};

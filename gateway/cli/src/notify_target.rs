@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::http::targets::PutTarget;
-use minikv_model::config::targets::{TargetOptions, is_secret};
+use minikv_config::targets::{TargetOptions, is_secret};
 use minikv_model::object::target_kind::target_arn;
 use minikv_service::outbound::targets::TargetDetails;
 use serde::Deserialize;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Arg, Command};
-use minikv_model::config::{Environment, home};
+use minikv_config::{Environment, home};
 
 /// Enables `~` expansion for the command and all its subcommands.
 pub fn expanding_home(command: Command) -> Command {

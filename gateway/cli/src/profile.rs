@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use minikv_model::config::{Environment, Secret, text_file};
+use minikv_config::{Environment, Secret, text_file};
 use minikv_model::object::text::Syntax;
 use serde_json::Value;
 

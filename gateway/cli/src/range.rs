@@ -4,7 +4,7 @@
 use clap::Args;
 use http::Method;
 use minikv_admin::http::kv::{Item, Items};
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 
 use super::client::endpoint::Port;
 use super::client::{CliClient, ClientCall};

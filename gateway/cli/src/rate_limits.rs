@@ -3,9 +3,9 @@
 use clap::Args;
 use http::Method;
 use minikv_admin::http::rate_limits::{AllRateLimits, TenantRateLimits};
+use minikv_config::Environment;
+use minikv_config::size::{ByteRate, parse_rate};
 use minikv_model::auth::canonical::encode;
-use minikv_model::config::Environment;
-use minikv_model::config::size::{ByteRate, parse_rate};
 use minikv_service::tenancy::rates::RateChange;
 
 use super::client::ClientCall;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use minikv_base::ids::GroupId;
-use minikv_model::config::{Environment, sources};
+use minikv_config::{Environment, sources};
 use minikv_node::{NodeOptions, RecoverError, Recovery, StartError, recover, recover_all};
 use minikv_server::data_dir::{Access, DataDir};
 use minikv_server::lock_holder;

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args};
 use http::Method;
-use minikv_model::config::client_snippets::shell_quoted;
+use minikv_config::client_snippets::shell_quoted;
 use minikv_model::object::dates;
 use minikv_service::ops::bucket_snapshots::ListedSnapshot;
 use minikv_service::ops::point_in_time::{RewindAction, RewindChange, RewindStep};

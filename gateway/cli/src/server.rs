@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::builder::{NonEmptyStringValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use minikv_base::env::host;
-use minikv_model::config::settings::{Setting, settings};
-use minikv_model::config::sources::ConfigArguments;
-use minikv_model::config::{Environment, SettingOrigin, load, minio};
+use minikv_config::settings::{Setting, settings};
+use minikv_config::sources::ConfigArguments;
+use minikv_config::{Environment, SettingOrigin, load, minio};
 use minikv_server::{self as serve, banner::Ready};
 
 use super::exit::{Exit, Failure, chain};
@@ -250,8 +250,7 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
     let mut loaded = read()?;
     minio::drives::refuse_minio_store(&loaded.config.data_dir)?;
     // A drive that hangs must not block the start, so drives are checked later.
-    if loaded.config.role == minikv_model::config::ServerRole::Node && !loaded.drives.hold_data_dir
-    {
+    if loaded.config.role == minikv_config::ServerRole::Node && !loaded.drives.hold_data_dir {
         // With this exit code, systemd does not retry.
         crate::standby::local::refuse(&loaded.config.data_dir).map_err(|failure| Failure {
             exit: Exit::Config,

@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use minikv_model::config::{Environment, Secret, text_file};
+use minikv_config::{Environment, Secret, text_file};
 use minikv_model::object::text::Syntax;
 use minikv_server::atomic_file;
 use serde::{Deserialize, Serialize};

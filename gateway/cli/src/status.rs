@@ -5,7 +5,7 @@ use comfy_table::{Table, presets};
 use http::Method;
 use minikv_admin::http::status::{FailingJob, Lifecycle, Status};
 use minikv_admin::http::summary::StoreSummary;
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 pub(super) use minikv_model::object::byte_size::size;
 
 use super::client::{CliClient, ClientCall, expiry};

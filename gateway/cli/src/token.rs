@@ -4,7 +4,7 @@ use clap::Args;
 use http::Method;
 use minikv_admin::http::cluster::Invitation;
 use minikv_admin::http::gateways::{GatewayToken, GatewayTokenList};
-use minikv_model::config::ServerRole;
+use minikv_config::ServerRole;
 use minikv_model::object::dates;
 use serde_json::json;
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use clap::Args;
 use http::Method;
 use minikv_admin::http::kv::transact::{MAX_VALUES, Outcome, Results};
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_model::object::text::{self, Syntax};
 use serde_json::Value;
 

@@ -12,7 +12,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use minikv_admin::http::kv::watch::{Line, ValueLine};
 use minikv_admin::http::kv::{Item, Items};
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_service::kv::NOW;
 
 use super::client::endpoint::Port;

@@ -15,7 +15,7 @@ export function bytes(count) {
 
 /**
  * Parses "10 GiB", "500 GB", "1.5g" or "0"; returns `null` if invalid. GB is 1000³ bytes, and GiB and G are 1024³. A fraction of a byte is
- * dropped. Must match gateway/model/src/config/size.rs.
+ * dropped. Must match gateway/config/src/size.rs.
  *
  * @param {string} text
  */

@@ -257,7 +257,7 @@ mod tests {
 
     use http_body_util::{BodyExt, StreamBody};
     use minikv_base::env::sim;
-    use minikv_model::config::Limits;
+    use minikv_config::Limits;
 
     use super::*;
     use crate::admission::RequestLimiter;

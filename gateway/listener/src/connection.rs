@@ -30,7 +30,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use minikv_base::env::{clock, memory};
-use minikv_model::config::Limits;
+use minikv_config::Limits;
 use minikv_model::object::dates::http_date;
 use minikv_s3::access_log_format::TlsParameters;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

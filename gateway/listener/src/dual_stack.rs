@@ -45,7 +45,7 @@ pub(crate) fn unmapped(peer: SocketAddr) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use minikv_model::config::ListenAddr;
+    use minikv_config::ListenAddr;
     use tokio::net::TcpStream;
 
     use super::*;

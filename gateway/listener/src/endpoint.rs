@@ -3,7 +3,7 @@
 //! Other crates call these methods rather than the generic `listener::serve`, so that the request
 //! path is compiled once, and with this crate's optimization.
 
-use minikv_model::config::Limits;
+use minikv_config::Limits;
 use tokio::net::TcpListener;
 
 use super::boxed_handler::BoxedHandler;

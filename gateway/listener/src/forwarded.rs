@@ -7,8 +7,8 @@
 use std::net::IpAddr;
 
 use http::{HeaderMap, Request};
+use minikv_config::IpNetwork;
 use minikv_model::auth::caller::{ClientAddress, Transport};
-use minikv_model::config::IpNetwork;
 use minikv_s3::access_log_format::TlsParameters;
 
 /// `peer`: the address that opened the connection.

@@ -7,7 +7,7 @@
 
 use std::io::IsTerminal;
 
-use minikv_model::config::{ConfigError, LogFormat, SettingOrigin};
+use minikv_config::{ConfigError, LogFormat, SettingOrigin};
 use tracing_subscriber::EnvFilter;
 
 /// Default filters for libraries that log too much at `info` or `error`: openraft logs every step
@@ -37,7 +37,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("minikv_core::txn", "minikv_cluster::txn"),
     ("minikv_core::node", "minikv_node"),
     ("minikv::auth", "minikv_model::auth"),
-    ("minikv::config", "minikv_model::config"),
+    ("minikv::config", "minikv_config"),
     ("minikv::object", "minikv_model::object"),
     ("minikv::kv", "minikv_service::kv"),
     ("minikv::ops", "minikv_service::ops"),

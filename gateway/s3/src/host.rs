@@ -11,7 +11,7 @@
 //! deleting a bucket would send a client's writes to other keys.
 
 use http::Uri;
-use minikv_model::config::Config;
+use minikv_config::Config;
 use s3s::S3Result;
 use s3s::host::{S3Host, VirtualHost};
 

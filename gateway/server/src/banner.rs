@@ -7,8 +7,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use minikv_model::config::client_snippets::shell_quoted;
-use minikv_model::config::{Config, Fsync, ListenAddr, ServerRole};
+use minikv_config::client_snippets::shell_quoted;
+use minikv_config::{Config, Fsync, ListenAddr, ServerRole};
 
 pub(crate) const TEMPORARY: &str =
     "this server is temporary: its data is in memory, and is lost when it stops";

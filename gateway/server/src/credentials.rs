@@ -13,7 +13,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use minikv_base::env::disk::{DiskPath, Open};
-use minikv_model::config::Secret;
+use minikv_config::Secret;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

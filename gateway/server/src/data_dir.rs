@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use minikv_base::env::disk::{DiskPath, MemoryDisk, RealDisk};
 use minikv_base::env::{Env, memory};
-use minikv_model::config::drives::{DATA_DIR_ON_DRIVE, expand_with_home, is_in_use, names_drives};
-use minikv_model::config::{ConfigError, Environment, LoadedConfig, ServerRole};
+use minikv_config::drives::{DATA_DIR_ON_DRIVE, expand_with_home, is_in_use, names_drives};
+use minikv_config::{ConfigError, Environment, LoadedConfig, ServerRole};
 pub use minikv_storage::mirror::MirrorError;
 use minikv_storage::mirror::{MirrorOptions, MirroredDisk};
 
@@ -324,8 +324,8 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use futures::future::{Either, select};
-    use minikv_model::config::load;
-    use minikv_model::config::sources::ConfigArguments;
+    use minikv_config::load;
+    use minikv_config::sources::ConfigArguments;
 
     use super::*;
     use crate::banner::Ready;

@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
-use minikv_model::config::size::parse_rate;
-use minikv_model::config::{Environment, text_file};
+use minikv_config::size::parse_rate;
+use minikv_config::{Environment, text_file};
 use minikv_model::object::text::Syntax;
 use minikv_service::declared::{DeclaredKey, DeclaredState, DeclaredTarget};
 use serde::de::DeserializeOwned;

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use minikv_base::env::disk::{DiskPath, is_system_entry};
 use minikv_base::env::task;
-use minikv_model::config::drives::DATA_DIR_ON_DRIVE;
-use minikv_model::config::{ConfigError, LoadedConfig};
+use minikv_config::drives::DATA_DIR_ON_DRIVE;
+use minikv_config::{ConfigError, LoadedConfig};
 use minikv_node::drives::plan::scheme::why_not;
 use minikv_node::drives::plan::topology::Topology;
 use minikv_node::drives::{SchemeChoice, paths_in_use};
@@ -166,8 +166,8 @@ pub(crate) fn check_parity_alone(loaded: &LoadedConfig, dir: &DiskPath) -> Resul
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use minikv_model::config::sources::ConfigArguments;
-    use minikv_model::config::{Environment, check, load};
+    use minikv_config::sources::ConfigArguments;
+    use minikv_config::{Environment, check, load};
     use minikv_node::drives::{PackLimits, Scheme};
 
     use super::*;

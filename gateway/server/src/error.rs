@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use minikv_cluster::kv::KvError;
-use minikv_model::config::ConfigError;
+use minikv_config::ConfigError;
 use minikv_net::NetError;
 use minikv_node::StartError;
 use minikv_storage::log::LogError;

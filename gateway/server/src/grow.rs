@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use minikv_base::env::disk::{DirEntry, Disk, RealDisk};
-use minikv_model::config::{Config, Engine, LoadedConfig, ServerRole};
+use minikv_config::{Config, Engine, LoadedConfig, ServerRole};
 use minikv_storage::mirror::{MirrorError, UNFINISHED_MIRROR, convert_to_mirror};
 
 use super::bucket_directories::is_bucket_directory;

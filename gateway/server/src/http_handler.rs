@@ -9,8 +9,8 @@ use minikv_admin::http::bearer::Tokens;
 use minikv_admin::http::console::Console;
 use minikv_admin::http::demo::Demo;
 use minikv_admin::http::{HttpState, router};
+use minikv_config::users::DEMO_TENANT;
 use minikv_model::auth::principal::Principal;
-use minikv_model::config::users::DEMO_TENANT;
 use minikv_model::object::origin::Address;
 
 use crate::cluster::ClusterNode;

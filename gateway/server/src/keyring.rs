@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use minikv_base::env::disk::DiskPath;
 use minikv_base::jobs::JobError;
-use minikv_model::config::text_file;
+use minikv_config::text_file;
 use minikv_model::object::encryption::keys::MasterKey;
 use minikv_model::object::encryption::ring::{KeyRing, RingError};
 use minikv_model::object::encryption::stored_ring::StoredRing;

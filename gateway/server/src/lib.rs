@@ -57,11 +57,11 @@ use data_dir::DataDir;
 pub use error::ServeError;
 use futures::future::BoxFuture;
 use kms::Kms;
+use minikv_config::{ConfigError, LoadedConfig, ServerRole, ServerSettings, weak_root};
 pub use minikv_listener::{
     admission, body, connection, http_port, listener, logging, measure, s3_port, shutdown, socket,
     timeouts,
 };
-use minikv_model::config::{ConfigError, LoadedConfig, ServerRole, ServerSettings, weak_root};
 use open_store::OpenStore;
 use process::{OperatorInputs, Process};
 use reload::ReadAgain;

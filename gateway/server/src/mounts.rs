@@ -9,7 +9,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use minikv_model::config::drives::is_in_use;
+use minikv_config::drives::is_in_use;
 
 /// Fails if `dir` is unused, and belongs on a file system that is not mounted.
 pub fn require_mounted(dir: &Path) -> io::Result<()> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use minikv_base::env::memory;
 use minikv_cluster::kv::Credentials;
-use minikv_model::config::{Engine, Fsync, LoadedConfig, SettingOrigin};
+use minikv_config::{Engine, Fsync, LoadedConfig, SettingOrigin};
 use minikv_node::{EngineKind, FsyncPolicy, NodeOptions};
 use minikv_service::store::lifecycle::LifecycleEvaluator;
 

@@ -9,7 +9,7 @@ use futures::future::{Either, pending, select};
 use minikv_admin::http::health::Probes;
 use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::Credentials;
-use minikv_model::config::{Config, ServerRole, ServerSettings};
+use minikv_config::{Config, ServerRole, ServerSettings};
 use minikv_node::Node;
 
 use crate::cluster::{ClusterNode, removed, rollout, waiting};
@@ -189,7 +189,7 @@ async fn start_node(
     };
     let node = node.map_err(|error| ServeError::of_start(error, &loaded.config.data_dir))?;
     let (wanted, actual) = (loaded.config.groups, node.data_groups());
-    let is_given = loaded.origin("groups") != minikv_model::config::SettingOrigin::Default;
+    let is_given = loaded.origin("groups") != minikv_config::SettingOrigin::Default;
     if is_given && wanted != u32::from(actual) && !node.is_gateway() {
         tracing::warn!("groups = {wanted} is ignored: this store was created with {actual} groups");
     }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
-use minikv_model::config::LoadedConfig;
+use minikv_config::LoadedConfig;
 
 use crate::banner::Ready;
 use crate::bucket_directories::BucketDirectories;

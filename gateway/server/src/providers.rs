@@ -2,8 +2,8 @@
 //!
 //! Always true: no provider is contacted, so one that is down does not prevent a start.
 
-use minikv_model::config::ConfigError;
-use minikv_model::config::provider::ProviderDefinition;
+use minikv_config::ConfigError;
+use minikv_config::provider::ProviderDefinition;
 use minikv_service::federation::settings;
 use minikv_service::ops::OpContext;
 use minikv_service::tenancy::identity::change::ChangeError;

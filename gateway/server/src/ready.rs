@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use minikv_admin::http::health::TRIAL;
 use minikv_cluster::kv::Credentials;
-use minikv_model::config::Secret;
-use minikv_model::config::added::AddedSettings;
+use minikv_config::Secret;
+use minikv_config::added::AddedSettings;
 
 use crate::banner::{Banner, BannerDrive, Ready, TEMPORARY, UNOPTIMIZED};
 use crate::credentials::{self, CredentialsFile};

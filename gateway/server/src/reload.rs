@@ -9,10 +9,10 @@
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
-use minikv_model::config::added::AddedSettings;
-use minikv_model::config::settings::settings;
-use minikv_model::config::values::SettingValues;
-use minikv_model::config::{Config, ConfigError, ServerSettings};
+use minikv_config::added::AddedSettings;
+use minikv_config::settings::settings;
+use minikv_config::values::SettingValues;
+use minikv_config::{Config, ConfigError, ServerSettings};
 use rustix::process::{Signal as Number, getpid, kill_process};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
@@ -114,7 +114,7 @@ fn changed(before: &Config, after: &Config) -> Vec<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use minikv_model::config::Secret;
+    use minikv_config::Secret;
 
     use super::*;
 

@@ -7,8 +7,8 @@
 //! Elsewhere: finding the cgroup's limit (`env::memory`), the memory of requests (`memory_pool`).
 
 use minikv_base::env::{host, memory};
+use minikv_config::{LoadedConfig, ServerSettings, SettingOrigin};
 use minikv_listener::connection_slots;
-use minikv_model::config::{LoadedConfig, ServerSettings, SettingOrigin};
 
 use crate::descriptors;
 
@@ -118,8 +118,8 @@ pub(crate) fn request_slots(loaded: &LoadedConfig) -> u32 {
 #[cfg(test)]
 mod tests {
     use minikv_base::env::sim::{self, Machine};
-    use minikv_model::config::sources::ConfigArguments;
-    use minikv_model::config::{Environment, load};
+    use minikv_config::sources::ConfigArguments;
+    use minikv_config::{Environment, load};
 
     use super::*;
 

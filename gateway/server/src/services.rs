@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minikv_admin::http::metrics::Metrics;
 use minikv_cluster::kv::Credentials;
-use minikv_model::config::Config;
+use minikv_config::Config;
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_s3::audited;
 use minikv_s3::host::{Hosts, domains_of};

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use minikv_base::env::descriptors;
+use minikv_config::{Config, ListenAddr, ServerRole};
 use minikv_listener::endpoint::Endpoint;
-use minikv_model::config::{Config, ListenAddr, ServerRole};
 use tokio::net::TcpListener;
 
 use crate::http_port::HttpPort;

@@ -10,9 +10,9 @@ use std::time::Duration;
 use minikv_base::env::{clock, task};
 use minikv_base::jobs::JobError;
 use minikv_cluster::kv::{Kv, KvError};
-use minikv_model::config::minio::files::with_variables;
-use minikv_model::config::minio::notify::{self, NotifyVariables};
-use minikv_model::config::{Config, ConfigError, Environment};
+use minikv_config::minio::files::with_variables;
+use minikv_config::minio::notify::{self, NotifyVariables};
+use minikv_config::{Config, ConfigError, Environment};
 use minikv_service::outbound::{Outbound, targets};
 use minikv_service::tenancy::identity::change::ChangeError;
 

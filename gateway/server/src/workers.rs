@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join5};
+use minikv_config::ServerRole;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
-use minikv_model::config::ServerRole;
 use minikv_service::ops::{access_logs, follow_rate_limits, replication};
 use minikv_service::outbound::targets::use_brokers;
 use minikv_service::store::GatewayStore;

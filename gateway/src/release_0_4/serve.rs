@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use minikv_model::config::added::AddedSettings;
-use minikv_model::config::{Config, ConfigError, Environment, LoadedConfig, ServerSettings};
-use minikv_model::release_0_4::with_kms_variables;
+use minikv_config::added::AddedSettings;
+use minikv_config::release_0_4::with_kms_variables;
+use minikv_config::{Config, ConfigError, Environment, LoadedConfig, ServerSettings};
 use minikv_server::ServeError;
 use minikv_server::banner::Ready;
 use minikv_server::data_dir::DataDir;

@@ -1,8 +1,8 @@
 //! `docs/reference/configuration.md`: every setting, by topic.
 
-use minikv_model::config::settings::{Setting, settings};
-use minikv_model::config::sources::ConfigArguments;
-use minikv_model::config::{Environment, load};
+use minikv_config::settings::{Setting, settings};
+use minikv_config::sources::ConfigArguments;
+use minikv_config::{Environment, load};
 
 const HEAD: &str = "\
 minikv needs no configuration. By default, it stores data in `./minikv-data`, listens on 127.0.0.1 and generates random root credentials.

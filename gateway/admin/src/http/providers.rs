@@ -6,9 +6,9 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use minikv_config::Secret;
+use minikv_config::provider::{ProviderDefinition, ProviderSettings};
 use minikv_model::auth::principal::account_number;
-use minikv_model::config::Secret;
-use minikv_model::config::provider::{ProviderDefinition, ProviderSettings};
 use minikv_service::tenancy::identity::change::ChangeError;
 use minikv_service::tenancy::identity::sign_in::SessionLine;
 use schemars::JsonSchema;

@@ -7,7 +7,7 @@
 //! ```
 //! Always true: these routes require the root key, and never return a secret.
 
-use minikv_model::config::targets::{TargetOption, TargetOptions, options_of};
+use minikv_config::targets::{TargetOption, TargetOptions, options_of};
 use minikv_model::object::target_kind::TargetKind;
 use minikv_service::outbound::targets::{self, TargetDetails};
 use minikv_service::outbound::{Outbound, TargetLine, TestError};

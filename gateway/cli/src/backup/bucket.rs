@@ -14,8 +14,8 @@ use clap::Args;
 use http::Method;
 use md5::{Digest, Md5};
 use minikv_base::env::task;
-use minikv_model::config::Environment;
-use minikv_model::config::Secret;
+use minikv_config::Environment;
+use minikv_config::Secret;
 
 use super::destination::{Files, as_damage};
 use super::transfer::BucketConnection;

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use minikv_base::env::disk::is_system_entry;
 use minikv_base::env::task;
-use minikv_model::config::{Environment, home};
+use minikv_config::{Environment, home};
 use minikv_server::atomic_file;
 use minikv_server::mounts::require_mounted;
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use minikv_base::env::task;
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_model::object::encryption::backup::{CheckedBytes, WHOLE_FILE, plain_len, stored_range};
 use parking_lot::Mutex;
 

@@ -12,7 +12,7 @@
 use std::fs;
 
 use minikv_base::env::{random, task};
-use minikv_model::config::Secret;
+use minikv_config::Secret;
 use minikv_model::object::encryption::backup::{BackupKey, KeyFile, KeyFileError};
 
 use super::destination::{BackupStorage, absence, damage_failure, damaged, is_damage};

@@ -45,8 +45,8 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::BinaryBytes;
 use minikv_base::env::host;
-use minikv_model::config::Environment;
-use minikv_model::config::size::{ByteRate, parse_rate};
+use minikv_config::Environment;
+use minikv_config::size::{ByteRate, parse_rate};
 
 pub(crate) use self::bucket::BackupBucketArgs;
 use self::destination::{BackupDestination, BackupStorage};

@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use minikv_model::config::{Environment, Secret, home, text_file};
+use minikv_config::{Environment, Secret, home, text_file};
 use minikv_model::object::text::Syntax;
 
 use crate::exit::{Exit, Failure};

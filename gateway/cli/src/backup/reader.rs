@@ -21,7 +21,7 @@ use bytes::Bytes;
 use minikv_base::ids::{BucketId, GroupId, VShard};
 use minikv_base::types::content::Content;
 use minikv_base::types::{Bucket, Part, Version, VersionSelector};
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_model::object::name::split_tenant;
 use minikv_node::backup::{PayloadPiece, frame_names};

@@ -31,7 +31,7 @@ use error_response::ServerErrorResponse;
 pub use error_response::Side;
 use http::{HeaderMap, Response, StatusCode};
 use hyper::body::Incoming;
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_service::outbound::client::{self as connections, Connector, SendError};
 use minikv_service::outbound::proxy::Proxies;
 use minikv_service::outbound::retry::{Backoff, RetryPolicy, Transient};

@@ -10,7 +10,7 @@ use minikv_admin::http::providers::SignInSessions;
 use minikv_admin::http::quotas::AllUsage;
 use minikv_admin::http::replication::Links;
 use minikv_admin::http::tenants::TenantList;
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_service::tenancy::audit::verify::Verified;
 use minikv_service::tenancy::paging::{END, FIRST, NEXT_PAGE, PAGE};
 use serde::de::DeserializeOwned;

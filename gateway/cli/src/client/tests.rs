@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
-use minikv_model::config::{Limits, Secret};
+use minikv_config::{Limits, Secret};
 use minikv_server::body::ClientBody;
 use minikv_server::connection::Handler;
 use minikv_server::listener;

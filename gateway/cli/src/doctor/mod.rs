@@ -14,7 +14,7 @@ mod server;
 mod standbys;
 
 use clap::Args;
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use serde::Serialize;
 
 use super::client::endpoint::Endpoint;

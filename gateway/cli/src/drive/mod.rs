@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::http::drives::{DriveChanged, Purged};
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use serde_json::json;
 
 use super::client::ClientCall;

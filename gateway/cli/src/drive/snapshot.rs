@@ -8,7 +8,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use http::Method;
 use minikv_admin::http::drives::SnapshotsChanged;
 use minikv_base::env::Env;
-use minikv_model::config::{Environment, sources};
+use minikv_config::{Environment, sources};
 use minikv_model::object::{dates, span};
 use minikv_node::drives::{RestoredSnapshot, SnapshotRestoreError, restore_snapshot};
 use minikv_node::{NodeOptions, recover_all};

@@ -22,7 +22,7 @@ use clap::Args;
 use futures::stream::{self, StreamExt};
 use http::Method;
 use indicatif::ProgressBar;
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_model::object::dates;
 use minikv_service::outbound::xml::{Element, url_decoded};
 

@@ -3,8 +3,8 @@
 //!
 //! Elsewhere: reading it without modifying it (`serve::stopped`).
 
-use minikv_model::config::sources::ConfigArguments;
-use minikv_model::config::{Environment, Secret, load};
+use minikv_config::sources::ConfigArguments;
+use minikv_config::{Environment, Secret, load};
 use minikv_node::standby::StandbyError;
 use minikv_server::offline::{self, OfflineServer, OfflineServerError};
 

@@ -55,7 +55,7 @@ use http::Method;
 use iam::IamImport;
 use keys::OneBucket;
 use listing::{BucketListing, Key, VersionLookup};
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minio::MinioAccount;
 use report::{NotCopied, Report};
 use settings::Buckets;

@@ -12,7 +12,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use minikv_model::config::{Environment, Secret};
+use minikv_config::{Environment, Secret};
 
 use crate::client::endpoint::Endpoint;
 use crate::client::{CliClient, Side};

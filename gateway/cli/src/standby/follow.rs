@@ -13,7 +13,7 @@ use futures::future::{Either, select};
 use indicatif::BinaryBytes;
 use minikv_admin::http::standby_record::{NAME_RULE, is_valid_name};
 use minikv_base::env::Env;
-use minikv_model::config::drives::names_drives;
+use minikv_config::drives::names_drives;
 use minikv_node::standby::{RoundReport, Standby, StandbyError, StandbyStatus};
 use minikv_server::mounts::require_mounted;
 use tokio::sync::watch;

@@ -7,7 +7,7 @@ use std::path::Path;
 use minikv_admin::http::standby_record::{MAX_LAG_SECONDS, age_text};
 use minikv_base::env::clock;
 use minikv_base::env::disk::RealDisk;
-use minikv_model::config::{Environment, sources};
+use minikv_config::{Environment, sources};
 use minikv_model::object::dates::rfc3339;
 use minikv_node::standby::{StandbyStatus, is_standby};
 

@@ -19,8 +19,8 @@ use std::path::Path;
 
 use http::Method;
 use minikv_admin::http::standbys::ROUTE;
-use minikv_model::config::sources::ConfigArguments;
-use minikv_model::config::{Environment, load};
+use minikv_config::sources::ConfigArguments;
+use minikv_config::{Environment, load};
 use minikv_node::backup::RestoreError;
 use minikv_node::standby::StandbyError;
 use minikv_node::{NodeOptions, StartError};

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use current::CurrentCertificate;
 use futures::poll;
-use minikv_model::config::Limits;
+use minikv_config::Limits;
 use minikv_s3::access_log_format::TlsParameters;
 use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, ring};

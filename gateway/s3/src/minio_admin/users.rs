@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
+use minikv_config::users::is_access_key;
 use minikv_model::auth::external_name::provider_of;
-use minikv_model::config::users::is_access_key;
 use minikv_service::tenancy::identity::list::{ListHint, UserLine};
 use serde::Deserialize;
 use serde_json::{Value, json};

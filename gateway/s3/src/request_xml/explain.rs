@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use minikv_model::config::nearest::nearest;
+use minikv_config::nearest::nearest;
 use minikv_model::object::checksum::Algorithm;
 use minikv_model::object::dates;
 

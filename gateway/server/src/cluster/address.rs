@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 
 use minikv_admin::http::node_name::NodeName;
 use minikv_base::env::host::resolve_own_name;
-use minikv_model::config::{ListenAddr, LoadedConfig, SettingOrigin};
+use minikv_config::{ListenAddr, LoadedConfig, SettingOrigin};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AddressError {

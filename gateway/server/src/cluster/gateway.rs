@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Weak;
 
 use minikv_base::jobs::{Job, JobError};
-use minikv_model::config::{Config, LoadedConfig};
+use minikv_config::{Config, LoadedConfig};
 use minikv_net::{ClusterNetwork, JoinRequest, NodeKey};
 use minikv_node::{EngineKind, FsyncPolicy, Node, NodeOptions, Presence};
 use zeroize::Zeroizing;

@@ -23,7 +23,7 @@ use std::time::Duration;
 use minikv_admin::http::node_name::NodeName;
 use minikv_base::env::disk::DiskPath;
 use minikv_base::env::random;
-use minikv_model::config::{Config, Fsync, ListenAddr, LoadedConfig, Secret, ServerRole};
+use minikv_config::{Config, Fsync, ListenAddr, LoadedConfig, Secret, ServerRole};
 use minikv_net::{
     Authority, JoinError, JoinReply, JoinRequest, NetError, NodeKey, ask_to_join_in_place_of,
 };
@@ -578,8 +578,8 @@ mod tests {
     use std::path::Path;
 
     use minikv_base::env::disk::RealDisk;
-    use minikv_model::config::sources::ConfigArguments;
-    use minikv_model::config::{Environment, load};
+    use minikv_config::sources::ConfigArguments;
+    use minikv_config::{Environment, load};
     use minikv_net::JoinAdmission;
     use minikv_node::{Node, NodeOptions};
 

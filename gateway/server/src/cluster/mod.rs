@@ -40,7 +40,7 @@ use minikv_base::env::disk::{Disk, DiskPath, MemoryDisk, RealDisk};
 use minikv_base::env::{Env, clock};
 use minikv_base::ids::NodeId;
 use minikv_base::jobs::{Job, JobError};
-use minikv_model::config::Config;
+use minikv_config::Config;
 use minikv_net::{Authority, ClusterNetwork, Membership, NetError, NodeKey};
 use minikv_node::{Node, NodeOptions};
 use zeroize::Zeroizing;

@@ -18,7 +18,7 @@ use futures::stream::FuturesUnordered;
 use minikv_admin::http::cluster::{ClusterStatus, GroupLine};
 use minikv_admin::http::drives::DriveList;
 use minikv_base::env::disk::{DiskPath, RealDisk, remove_all};
-use minikv_model::config::{Config, LoadedConfig};
+use minikv_config::{Config, LoadedConfig};
 use minikv_node::{StoredNode, lock, stored_node};
 use minikv_storage::drive::{self, DriveContents};
 

@@ -17,7 +17,7 @@ use std::str::FromStr;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
-use minikv_model::config::Secret;
+use minikv_config::Secret;
 use sha2::Sha256;
 
 pub const VALID_SECONDS: u64 = 24 * 3600;

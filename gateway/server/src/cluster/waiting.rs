@@ -22,10 +22,10 @@ use minikv_admin::http::health::{Probes, STORE_HEADER, store_tag};
 use minikv_admin::http::recover;
 use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::{Credentials, KvError};
+use minikv_config::Config;
 use minikv_listener::endpoint::Endpoint;
 use minikv_model::auth::access_key::KeyStore;
 use minikv_model::auth::principal::Principal;
-use minikv_model::config::Config;
 use minikv_s3::error::refusal;
 use tokio::net::TcpListener;
 

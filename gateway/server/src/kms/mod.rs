@@ -18,8 +18,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
-use minikv_model::config::ConfigError;
-use minikv_model::config::kms::{
+use minikv_config::ConfigError;
+use minikv_config::kms::{
     KmsSettings, PREVIOUS_STATIC_KEY, STATIC_KEY, VAULT_ADDR_NAMES, static_key_in,
 };
 use minikv_model::object::encryption::keys::{MasterKey, MasterKeyId};

@@ -5,8 +5,8 @@ use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::SharedSecret;
 use minikv_node::{Node, NodeOptions};
 
-use minikv_model::config::Environment;
-use minikv_model::config::sources::kms_settings;
+use minikv_config::Environment;
+use minikv_config::sources::kms_settings;
 
 use super::change::RingChange;
 use super::*;

@@ -20,10 +20,10 @@ use bytes::Bytes;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use minikv_base::env::clock::{self, Instant};
-use minikv_model::config::kms::{
+use minikv_config::kms::{
     VAULT_ADDR, VAULT_ADDR_NAMES, VAULT_CACERT, VaultAuth, VaultCredential, VaultSettings, invalid,
 };
-use minikv_model::config::{ConfigError, text_file};
+use minikv_config::{ConfigError, text_file};
 use minikv_model::object::encryption::keys::MasterKey;
 use minikv_model::object::encryption::stored_ring::TransitKey;
 use minikv_model::object::text::Syntax;

@@ -20,7 +20,7 @@ use std::sync::{Arc, Once};
 
 use minikv_base::env::disk::DiskPath;
 use minikv_base::env::host::outbound_address;
-use minikv_model::config::Config;
+use minikv_config::Config;
 use minikv_model::object::dates;
 use minikv_model::object::etag::hex;
 use minikv_proto::control::Validity;

@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 use futures::future::{Either, select};
 use minikv_base::env::clock;
 use minikv_base::jobs::{Job, JobError, Jobs};
-use minikv_model::config::Config;
+use minikv_config::Config;
 use minikv_node::Node;
 use rustls::sign::CertifiedKey;
 use tokio::sync::Notify;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use minikv_base::env::disk::DiskPath;
 use minikv_base::jobs::Jobs;
-use minikv_model::config::{Config, TlsMode};
+use minikv_config::{Config, TlsMode};
 
 use super::Tls;
 use super::authority::{self, Authority};

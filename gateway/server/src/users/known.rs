@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use minikv_base::env::disk::DiskPath;
-use minikv_model::config::User;
+use minikv_config::User;
 use serde::{Deserialize, Serialize};
 
 use crate::atomic_file;

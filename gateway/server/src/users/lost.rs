@@ -3,7 +3,7 @@
 //! A removed user's buckets are left to root. But if another user is added at the same time, it may
 //! be the same person with a new key, and only the author of the configuration knows.
 
-use minikv_model::config::User;
+use minikv_config::User;
 
 use super::known::{All, KnownUser};
 
@@ -71,7 +71,7 @@ pub fn check(users: &[User], known: &All, lost: &[OrphanedBuckets]) -> Result<()
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use minikv_model::config::Secret;
+    use minikv_config::Secret;
 
     use super::*;
 

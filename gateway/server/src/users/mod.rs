@@ -15,8 +15,8 @@ use known::KnownUser;
 use lost::OrphanedBuckets;
 use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::{Kv, KvError};
+use minikv_config::{Config, ConfigError, User, check};
 use minikv_model::auth::principal::Principal;
-use minikv_model::config::{Config, ConfigError, User, check};
 use minikv_service::ops::OpContext;
 use minikv_service::tenancy::tenant::TenantSettings;
 

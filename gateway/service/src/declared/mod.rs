@@ -12,8 +12,8 @@ pub use bucket::{
     AnonymousAccess, DeclaredBucket, DeclaredCorsRule, DeclaredLifecycleRule, DeclaredRetention,
     DeclaredVersioning,
 };
+use minikv_config::targets::TargetOptions;
 use minikv_model::auth::policy::Dialect;
-use minikv_model::config::targets::TargetOptions;
 pub use schedule::{DeclaredSchedule, InvalidSchedule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

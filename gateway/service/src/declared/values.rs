@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use minikv_cluster::kv::TenantRates;
-use minikv_model::config::size::{parse_rate, parse_size};
-use minikv_model::config::targets::TargetOptions;
+use minikv_config::size::{parse_rate, parse_size};
+use minikv_config::targets::TargetOptions;
 use minikv_model::object::dates;
 use schemars::JsonSchema;
 use serde::de::Error;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
+use minikv_config::provider::{OidcSettings, ProviderSettings, claim_key};
 use minikv_model::auth::policy::keys::EMPTY_CLAIMS;
-use minikv_model::config::provider::{OidcSettings, ProviderSettings, claim_key};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use serde_json::Value;
 

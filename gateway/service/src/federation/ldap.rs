@@ -22,9 +22,9 @@ use ldap3::{
 };
 use minikv_base::env::clock;
 use minikv_base::env::task::{self, JoinHandle};
+use minikv_config::provider::{LdapSettings, ProviderSettings};
 use minikv_model::auth::external_name::{self, normalize_dn};
 use minikv_model::auth::policy::keys::LOGIN_NAMES;
-use minikv_model::config::provider::{LdapSettings, ProviderSettings};
 use minikv_model::object::etag::hex;
 use secrecy::{ExposeSecret, SecretString};
 use tokio::sync::Semaphore;

@@ -24,8 +24,8 @@ use std::sync::Arc;
 pub use claims::{identity_of, is_provider_of_token};
 use futures::future::BoxFuture;
 use minikv_cluster::kv::{Kv, KvError};
+use minikv_config::provider::{ProviderDefinition, ProviderProtocol};
 use minikv_model::auth::principal::Principal;
-use minikv_model::config::provider::{ProviderDefinition, ProviderProtocol};
 pub use oidc::{AuthorizationFlow, AuthorizationResponse};
 use parking_lot::Mutex;
 

@@ -2,7 +2,7 @@
 //!
 //! Always true: the text has a bounded length, and values only of the claims that decide access.
 
-use minikv_model::config::provider::OidcSettings;
+use minikv_config::provider::OidcSettings;
 use serde_json::Value;
 
 use super::claims::find;

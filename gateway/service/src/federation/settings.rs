@@ -1,9 +1,9 @@
 //! Validates the settings of an identity provider.
 
-use minikv_model::config::provider::{
+use minikv_config::provider::{
     LdapSettings, OidcSettings, ProviderDefinition, ProviderProtocol, ProviderSettings,
 };
-use minikv_model::config::users::is_word;
+use minikv_config::users::is_word;
 
 use super::{claims, ldap};
 use crate::outbound::address::TargetUrl;

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use minikv_config::client_snippets::shell_quoted;
 use minikv_model::auth::action::ActionScope;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::condition_values::ObjectContext;
@@ -15,7 +16,6 @@ use minikv_model::auth::permit::{AccessTarget, Action, Decision, Reason, decide}
 use minikv_model::auth::policy::{Dialect, Policy};
 use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
 use minikv_model::auth::suspension::Suspended;
-use minikv_model::config::client_snippets::shell_quoted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

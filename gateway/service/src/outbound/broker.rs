@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use minikv_base::env::clock::{self, Instant, timeout};
-use minikv_model::config::targets::TargetSettings;
+use minikv_config::targets::TargetSettings;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use minikv_cluster::kv::{ClusterVersion, TENANT_DESTINATIONS};
-use minikv_model::config::targets::{TargetOptions, TargetSettings, is_secret};
+use minikv_config::targets::{TargetOptions, TargetSettings, is_secret};
 use minikv_model::object::encryption::ring::{KeyRing, LOCKED};
 use minikv_model::object::target_kind::TargetKind;
 use minikv_state::cluster_version::BROKER_TARGETS;

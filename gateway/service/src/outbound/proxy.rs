@@ -12,8 +12,8 @@ use std::net::IpAddr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::HeaderValue;
+use minikv_config::{Environment, IpNetwork};
 use minikv_model::auth::canonical::decode;
-use minikv_model::config::{Environment, IpNetwork};
 
 use super::address::TargetUrl;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use minikv_base::env::{clock, random};
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_model::object::span;
 
 const ATTEMPTS: &str = "MINIKV_OUTBOUND_ATTEMPTS";

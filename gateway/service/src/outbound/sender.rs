@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, StatusCode};
-use minikv_model::config::targets::TargetSettings;
+use minikv_config::targets::TargetSettings;
 use minikv_model::object::dates::rfc3339;
 use minikv_model::object::target_kind::TargetKind;
 use rustls::ClientConfig;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::Method;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{Kv, KvError, SharedTable};
-use minikv_model::config::Environment;
+use minikv_config::Environment;
 use minikv_model::object::dates::rfc3339;
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_model::object::notification::is_target_name;

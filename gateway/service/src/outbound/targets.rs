@@ -5,7 +5,7 @@
 //! Always true: `MINIO_NOTIFY_*` variables never replace or delete a target that root defined.
 
 use minikv_cluster::kv::KvError;
-use minikv_model::config::targets::{TargetOptions, TargetSettings};
+use minikv_config::targets::{TargetOptions, TargetSettings};
 use minikv_model::object::dates::rfc3339;
 use minikv_model::object::target_kind::{TargetKind, target_arn};
 use schemars::JsonSchema;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::HeaderMap;
 use minikv_base::env::random;
-use minikv_model::config::telemetry::Sampler;
+use minikv_config::telemetry::Sampler;
 
 /// A longer `tracestate` is dropped, as the format allows.
 const MAX_STATE: usize = 512;

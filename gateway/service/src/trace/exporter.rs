@@ -17,7 +17,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use minikv_base::env::{clock, task};
 use minikv_base::jobs::{Job, JobError, Jobs};
-use minikv_model::config::Telemetry;
+use minikv_config::Telemetry;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Notify;

@@ -30,9 +30,9 @@ use http::{Method, Request};
 use minikv_base::ids::TenantId;
 use minikv_base::jobs::Jobs;
 use minikv_base::steps::Recording;
+use minikv_config::Telemetry;
 use minikv_model::auth::caller::ClientAddress;
 use minikv_model::auth::principal::Principal;
-use minikv_model::config::Telemetry;
 use recent::Recent;
 pub use recent::{KEPT, RecentCoverage};
 

@@ -8,7 +8,7 @@ use axum::http::header::HOST;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use clap::ValueEnum;
-use minikv_model::config::client_snippets::{Access, Endpoint, SnippetClient, snippet};
+use minikv_config::client_snippets::{Access, Endpoint, SnippetClient, snippet};
 use serde::Serialize;
 
 use super::session;

@@ -14,8 +14,13 @@
 mod codec;
 mod requested;
 
-pub(super) use codec::wire;
+use std::fmt;
+use std::str::FromStr;
+
 use minikv_base::ids::TenantId;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+pub(super) use codec::wire;
 pub use requested::{Canned, RequestedAcl};
 
 /// Maximum grants per ACL, as in S3.
@@ -54,6 +59,34 @@ impl Ownership {
     /// Whether ACLs have an effect.
     pub fn has_acls(self) -> bool {
         self != Ownership::BucketOwnerEnforced
+    }
+}
+
+impl FromStr for Ownership {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let names = || Self::ALL.map(|(_, name)| name).join(", ");
+        Self::by_name(text).ok_or_else(|| format!("`{text}` is not one of {}", names()))
+    }
+}
+
+impl fmt::Display for Ownership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl Serialize for Ownership {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+impl<'de> Deserialize<'de> for Ownership {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let name = String::deserialize(deserializer)?;
+        name.parse().map_err(serde::de::Error::custom)
     }
 }
 

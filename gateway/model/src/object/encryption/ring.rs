@@ -70,7 +70,7 @@ pub enum RingError {
 
 /// Whether `name` is a valid key name. Key material in base64 ends with `=`, so it is never a valid
 /// name.
-pub(crate) fn is_name(name: &str) -> bool {
+pub fn is_name(name: &str) -> bool {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     (1..=64).contains(&name.len()) && name.chars().all(fits)
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{Method, StatusCode};
 use minikv_admin::http::cluster::{INITIAL_NODES, InitialQuestion, Introduced};
 use minikv_base::env::random;
-use minikv_model::config::Secret;
+use minikv_config::Secret;
 use minikv_model::object::etag::hex;
 use minikv_node::ClusterVersion;
 use minikv_service::outbound::address::TargetUrl;

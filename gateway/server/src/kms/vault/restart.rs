@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use minikv_base::env::clock::{self, Instant};
-use minikv_model::config::kms::{VaultAuth, VaultCredential};
+use minikv_config::kms::{VaultAuth, VaultCredential};
 use minikv_model::object::dates::parse_rfc3339;
 use minikv_model::object::encryption::stored_ring::TransitKey;
 use minikv_service::outbound::client::SendError;

@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 use minikv_base::env::task;
-use minikv_model::config::Environment;
-use minikv_model::config::sources::kms_settings;
+use minikv_config::Environment;
+use minikv_config::sources::kms_settings;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 

@@ -1,11 +1,11 @@
 //! Plans declared policies, groups, users and access keys.
 
 use minikv_cluster::kv::GROUPS_AND_PROVIDERS;
+use minikv_config::Secret;
+use minikv_config::users::{is_access_key, is_word};
 use minikv_model::auth::external_name::{self, MAX_NAME_BYTES};
 use minikv_model::auth::policy::{Dialect, builtin};
 use minikv_model::auth::principal::DEFAULT_TENANT;
-use minikv_model::config::Secret;
-use minikv_model::config::users::{is_access_key, is_word};
 use minikv_model::object::dates;
 use secrecy::ExposeSecret;
 use serde_json::Value;

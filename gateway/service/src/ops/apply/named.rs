@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use minikv_cluster::kv::{EngineError, IdentityView, Kv, SharedTable};
+use minikv_config::targets::full_name;
 use minikv_model::auth::external_name;
-use minikv_model::config::targets::full_name;
 
 use super::snapshot::{Snapshot, is_reserved};
 use crate::declared::DeclaredState;

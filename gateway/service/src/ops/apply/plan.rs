@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use minikv_cluster::kv::snapshots::SnapshotSchedule;
 use minikv_cluster::kv::{ClusterVersion, TENANT_RATES, Tenant, TenantRates};
-use minikv_model::config::users::is_word;
+use minikv_config::users::is_word;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use minikv_cluster::kv::snapshots::BucketSnapshots;
 use minikv_cluster::kv::{ClusterVersion, Kv, SharedTable, Tenant, TenantRates};
-use minikv_model::config::users::DEMO_TENANT;
+use minikv_config::users::DEMO_TENANT;
 
 use crate::declared::{DeclaredState, DeclaredVersioning};
 use crate::store::{Bucket, KvError, Limit, TenantId};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use minikv_cluster::kv::{Kv, KvError, SharedTable};
-use minikv_model::config::targets::{TargetSettings, full_name};
+use minikv_config::targets::{TargetSettings, full_name};
 use serde_json::Value;
 
 use super::diff::{AppliedChange, FieldChange};

@@ -6,10 +6,10 @@
 
 use minikv_base::env::random;
 use minikv_cluster::kv::{GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, KvError};
+use minikv_config::users::is_access_key;
 use minikv_model::auth::external_name;
 use minikv_model::auth::policy::Dialect;
 use minikv_model::auth::principal::PrincipalRole;
-use minikv_model::config::users::is_access_key;
 use secrecy::{ExposeSecret, SecretString};
 
 use super::change::{

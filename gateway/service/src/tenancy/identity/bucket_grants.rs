@@ -11,11 +11,11 @@
 use bytes::Bytes;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityChange, IdentityView, Tenant};
+use minikv_config::users::is_word;
 use minikv_model::auth::action::Action;
 use minikv_model::auth::policy::{
     Dialect, NoConditionValues, Policy, PolicyCaller, PolicyQuery, PolicyVerdict, Resource,
 };
-use minikv_model::config::users::is_word;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -15,10 +15,10 @@ use minikv_cluster::kv::{
     ClusterVersion, EngineError, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, KvError,
     POLICY_DIALECTS, Tenant,
 };
+use minikv_config::users::is_word;
 use minikv_model::auth::external_name::{self, MAX_NAME_BYTES};
 use minikv_model::auth::policy::{Dialect, Policy};
 use minikv_model::auth::principal::DEFAULT_TENANT;
-use minikv_model::config::users::is_word;
 
 use super::list::Listed;
 use super::permissions::StoredUser;

@@ -10,12 +10,12 @@
 
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityView};
+use minikv_config::users::is_word;
 use minikv_model::auth::action::Action;
 use minikv_model::auth::external_name;
 use minikv_model::auth::member::UserProfile;
 use minikv_model::auth::policy::Policy;
 use minikv_model::auth::principal::DEFAULT_TENANT;
-use minikv_model::config::users::is_word;
 
 use super::rows::{self, Claims};
 use super::{PolicyText, minio_names, parse, policy_text};

@@ -4,9 +4,9 @@
 
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityChange, IdentityView, KvError, POLICY_DIALECTS};
+use minikv_config::users::is_word;
 use minikv_model::auth::policy::{Dialect, builtin};
 use minikv_model::auth::principal::DEFAULT_TENANT;
-use minikv_model::config::users::is_word;
 
 use super::change::{
     ChangeError, Planned, UserRef, bad_name, covers, covers_stored, dialect_for, managed_user,

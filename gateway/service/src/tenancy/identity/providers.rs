@@ -12,8 +12,8 @@ use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{
     EngineError, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, KvError,
 };
+use minikv_config::provider::ProviderDefinition;
 use minikv_model::auth::principal::Principal;
-use minikv_model::config::provider::ProviderDefinition;
 use secrecy::{ExposeSecret, SecretString};
 use sha2::{Digest, Sha256};
 

@@ -23,10 +23,10 @@ use minikv_cluster::kv::{
     ClusterVersion, DirectoryIndex, DirectoryPage, EXTERNAL_USER_ROWS, EngineError,
     GROUPS_AND_PROVIDERS, IdentityView, IndexTerm, ListWindow, SESSION_ROWS,
 };
+use minikv_config::provider::ProviderSettings;
 use minikv_model::auth::external_name;
 use minikv_model::auth::policy::Dialect;
 use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
-use minikv_model::config::provider::ProviderSettings;
 use minikv_model::object::etag::hex;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityView};
+use minikv_config::client_snippets::shell_quoted;
 use minikv_model::auth::member::DirectoryUser;
 use minikv_model::auth::principal::{Principal, PrincipalRole};
-use minikv_model::config::client_snippets::shell_quoted;
 
 use super::change::{ChangeError, UserRef, managed_key, managed_user};
 use super::permissions::{Permissions, StoredUser};

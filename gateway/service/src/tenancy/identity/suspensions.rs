@@ -20,9 +20,9 @@ use minikv_cluster::kv::{
     EngineError, IdentityChange, IdentityView, KvError, ListWindow, SUSPENSION_ROWS, SUSPENSIONS,
     Tenant,
 };
+use minikv_config::users::DEMO_TENANT;
 use minikv_model::auth::principal::{DEFAULT_TENANT, Principal};
 use minikv_model::auth::suspension::{AccessKind, Suspension, Suspensions};
-use minikv_model::config::users::DEMO_TENANT;
 use minikv_model::object::dates;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

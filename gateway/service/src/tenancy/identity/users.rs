@@ -10,8 +10,8 @@ use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{
     DirectoryPage, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, ListWindow,
 };
+use minikv_config::users::{DEMO_TENANT, is_word};
 use minikv_model::auth::principal::DEFAULT_TENANT;
-use minikv_model::config::users::{DEMO_TENANT, is_word};
 
 use super::access_keys::protect_login;
 use super::bucket_grants::{delete_if_unused, is_generated};

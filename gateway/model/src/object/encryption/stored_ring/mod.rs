@@ -33,7 +33,7 @@ pub struct TransitKey {
 }
 
 /// Whether `path` can be put in a URL as it is, and stays below its prefix.
-pub(crate) fn is_vault_path(path: &str) -> bool {
+pub fn is_vault_path(path: &str) -> bool {
     path.split('/')
         .all(|segment| is_name(segment) && !segment.starts_with('.'))
 }
