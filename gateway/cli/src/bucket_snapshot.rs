@@ -27,24 +27,24 @@ enum BucketSnapshotCommand {
     Create {
         #[command(flatten)]
         of: SnapshotBucket,
-        /// Snapshot name; defaults to the time
+        /// Bucket snapshot name; defaults to the time
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         name: Option<String>,
     },
-    /// Show, set or remove a snapshot schedule
+    /// Show, set or remove a bucket snapshot schedule
     #[command(
         after_help = "Examples:\n  minikv bucket snapshot schedule photos --every 1h --keep 48"
     )]
     Schedule(ScheduleArgs),
-    /// List snapshots, oldest first
+    /// List bucket snapshots, oldest first
     #[command(after_help = "Examples:\n  minikv bucket snapshot ls photos")]
     Ls(SnapshotBucket),
-    /// Delete a snapshot, which ends the protection of its versions
+    /// Delete a bucket snapshot, which ends the protection of its versions
     #[command(after_help = "Examples:\n  minikv bucket snapshot delete photos before-cleanup")]
     Delete {
         #[command(flatten)]
         of: SnapshotBucket,
-        /// Snapshot name
+        /// Bucket snapshot name
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         name: String,
     },
@@ -64,10 +64,10 @@ struct ScheduleArgs {
     /// Interval, such as 15m or 1d
     #[arg(long, value_name = "DURATION", requires = "keep")]
     every: Option<String>,
-    /// Number of scheduled snapshots to keep
+    /// Number of scheduled bucket snapshots to keep
     #[arg(long, value_name = "N", requires = "every")]
     keep: Option<u32>,
-    /// Remove the schedule, and keep its snapshots
+    /// Remove the schedule, and keep its bucket snapshots
     #[arg(long, conflicts_with_all = ["every", "keep"])]
     off: bool,
     #[command(flatten)]

@@ -56,7 +56,7 @@ pub struct CopyArgs {
     /// Copy folders with all their contents
     #[arg(short, long)]
     recursive: bool,
-    /// Copy from this snapshot of the source bucket
+    /// Copy from this bucket snapshot of the source
     #[arg(long, value_name = "NAME")]
     snapshot: Option<String>,
     /// Number of files to copy at a time

@@ -37,9 +37,9 @@ enum YesOrNo {
 
 #[derive(Debug, Subcommand)]
 enum SnapshotCommand {
-    /// Set how often snapshots are taken, and whether they include the keys
+    /// Set how often data directory snapshots are taken, and whether they include the keys
     #[command(
-        after_help = "Examples:\n  minikv drive snapshot set --keys yes\n  minikv drive snapshot set --interval 1m\n  # Delete all snapshots and take no new ones\n  minikv drive snapshot set --interval off\n\n`minikv erasure status` shows the last snapshot.",
+        after_help = "Examples:\n  minikv drive snapshot set --keys yes\n  minikv drive snapshot set --interval 1m\n  # Delete all data directory snapshots and take no new ones\n  minikv drive snapshot set --interval off\n\n`minikv erasure status` shows the last data directory snapshot.",
         group(clap::ArgGroup::new("setting").required(true).multiple(true))
     )]
     Set {
@@ -52,7 +52,7 @@ enum SnapshotCommand {
         #[command(flatten)]
         target: ConnectionArgs,
     },
-    /// Rebuild a lost data directory from the newest snapshot on the drives
+    /// Rebuild a lost data directory from its newest snapshot on the drives
     #[command(
         after_help = "Examples:\n  minikv drive snapshot restore --data-dir /ssd/minikv --drives '/mnt/d{1...6}'\n\nStop the server first, and mount all drives. The data directory must be new or empty, except for keyring.toml.\nEverything after the snapshot is lost, including deletes, locks and revoked credentials. If the original directory is only unmounted, mount it instead."
     )]
