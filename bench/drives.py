@@ -174,6 +174,60 @@ def read_cost(server: Server, size: int, count: int) -> float:
     return float(statistics.median(server.load(load)["server_cpu_s_per_gb"] for _ in range(3)))
 
 
+def remove_two_drives(name: str, server: Server, home: Path) -> None:
+    for drive in ("d1", "d2"):
+        (home / drive).rename(home / f"gone-{drive}")
+        shutil.rmtree(home / f"gone-{drive}")
+        # A file in its place stops MinIO from formatting and healing the drive.
+        (home / drive).touch()
+    if name == "minikv":
+        # This makes the server check its drives, and close the deleted files.
+        server.status()
+
+
+def evict_from_page_cache(home: Path) -> None:
+    for path in home.glob("d[0-9]/[!.]*/**/*"):
+        descriptor = os.open(path, os.O_RDONLY)
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+        os.close(descriptor)
+
+
+def downloads(options: Options) -> None:
+    """MB/s, and in parentheses the server's CPU-s/GB. The servers take turns, and each figure is the median of nine runs."""
+    large = "--size 256MiB --concurrency 1 --objects 1 --count 1 --prefix large/"
+    medium = "--size 16MiB --concurrency 8 --objects 16 --count 32 --prefix 16/"
+    loads = [("256 MiB, one client, cached", large, False), ("256 MiB, one client, from disk", large, True), ("16 MiB, eight clients, cached", medium, False)]
+
+    def run(server: Server, home: Path, load: str, is_evicted: bool) -> Report:
+        if is_evicted:
+            evict_from_page_cache(home)
+        return server.load(f"--op get --no-preload {load}")
+
+    def cell(runs: tuple[Report, ...]) -> str:
+        rate, cost = (statistics.median(each[field] for each in runs) for field in ("mb_per_s", "server_cpu_s_per_gb"))
+        return f"{rate:,.0f} ({cost:.2f})"
+
+    with ExitStack() as stack:
+        stores: dict[str, tuple[Server, Path]] = {}
+        for name in ["minikv", *(["MinIO"] if options.minio else [])]:
+            home = stack.enter_context(directory(options))
+            server = stack.enter_context(minikv(home) if name == "minikv" else minio(options.minio or "", home))
+            server.load(f"--op put {large}")
+            server.fill(16, 256)
+            stores[name] = server, home
+        os.sync()
+        print(f"| Download | Drives | {' | '.join(stores)} |\n{'|---' * (len(stores) + 2)}|")
+        for drives in DRIVES, DRIVES - 2:
+            if drives < DRIVES:
+                for name, store in stores.items():
+                    remove_two_drives(name, *store)
+            for title, load, is_evicted in loads:
+                rounds = [[run(*store, load, is_evicted) for store in stores.values()] for _ in range(9)]
+                print(f"| {title} | {drives} | {' | '.join(map(cell, zip(*rounds, strict=True)))} |", flush=True)
+        if not stores["minikv"][0].metric("minikv_erasure_degraded_reads_total"):
+            raise BenchError("no read was degraded")
+
+
 def cpu(options: Options) -> None:
     """Server CPU seconds per GB."""
 
@@ -190,14 +244,7 @@ def cpu(options: Options) -> None:
             server.load(f"--op get --size {size}MiB --range 4096 --objects {count} --no-preload --prefix {size}/ --count 2000")
             cells.append(f"{(server.metric('minikv_drive_read_bytes_total') - before) / 2000 / 1024:.0f}")
         if (home / "d1").exists():
-            for drive in ("d1", "d2"):
-                (home / drive).rename(home / f"gone-{drive}")
-                shutil.rmtree(home / f"gone-{drive}")
-                # A file in its place stops MinIO from formatting and healing the drive.
-                (home / drive).touch()
-            if name == "minikv":
-                # This makes the server check its drives, and close the deleted files.
-                server.status()
+            remove_two_drives(name, server, home)
             cells[2] = f"{read_cost(server, size, count):.2f}"
             if name == "minikv" and not server.metric("minikv_erasure_degraded_reads_total"):
                 raise BenchError("no read was degraded")
@@ -278,7 +325,7 @@ def device_totals(devices: list[Path]) -> tuple[int, int]:
 
 def writes(options: Options) -> None:
     """Four clients upload to six loop devices, which also hold minikv's data directory. Includes background work."""
-    print("| Uploads | Server | Bytes written per byte | Flushes per 8 MiB | CPU-s/GB | MB/s | Download MB/s |\n|---|---|---|---|---|---|---|")
+    print("| Uploads | Server | Bytes written per byte | Flushes per 8 MiB | CPU-s/GB | MB/s |\n|---|---|---|---|---|---|")
     count = options.mib // 256
     for uploads, operation in ("Parts of 8 MiB", "multipart"), ("PUTs of 256 MiB", "put"):
         for name in ["minikv", *(["MinIO"] if options.minio else [])]:
@@ -295,11 +342,7 @@ def writes(options: Options) -> None:
                 server.wait_until_idle()
                 written, flushes = device_totals(devices)
                 cells = [f"{(written - bytes_before) / uploaded:.2f}", f"{(flushes - flushes_before) / (32 * count):.1f}"]
-                cells += [f"{(cpu_seconds(server.pid) - cpu_before) / uploaded * 1e9:.2f}", f"{uploaded / 1e6 / seconds:.0f}", ""]
-                if operation == "put":
-                    began = time.monotonic()
-                    server.load(f"--op get --size 256MiB --concurrency 1 --objects {count} --no-preload --prefix large/ --verify --count 8")
-                    cells[-1] = f"{8 * 256 * MIB / 1e6 / (time.monotonic() - began):.0f}"
+                cells += [f"{(cpu_seconds(server.pid) - cpu_before) / uploaded * 1e9:.2f}", f"{uploaded / 1e6 / seconds:.0f}"]
                 print(f"| {uploads} | {name} | {' | '.join(cells)} |", flush=True)
 
 
@@ -346,10 +389,7 @@ def rebuild(options: Options) -> None:
         drive = next(drive for drive in server.status()["drives"] if drive["path"].endswith("d1"))
         for path in (home / "d1").iterdir():
             shutil.rmtree(path) if path.is_dir() else path.unlink()
-        for path in home.glob("d[0-9]/*/**/*"):
-            descriptor = os.open(path, os.O_RDONLY)
-            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
-            os.close(descriptor)
+        evict_from_page_cache(home)
 
         def replace() -> float:
             began = time.monotonic()
@@ -390,7 +430,9 @@ def idle(options: Options) -> None:
             print(f"system calls on drives in an idle minute: {len(on_drives)} of {len(calls)}", *on_drives[:3], sep="\n")
 
 
-SECTIONS: dict[str, Callable[[Options], None]] = {section.__name__: section for section in (space, cpu, writes, crowd, network, ingest, small, rebuild, idle)}
+SECTIONS: dict[str, Callable[[Options], None]] = {
+    section.__name__: section for section in (space, cpu, writes, downloads, crowd, network, ingest, small, rebuild, idle)
+}
 
 
 def main() -> None:

@@ -65,6 +65,7 @@ def operations() -> None:
 SECTIONS: dict[str, Callable[[], None]] = {
     "operations": operations,
     "large-objects": partial(run, "drives", *peer_options("minio"), "--gib=4", "writes"),
+    "downloads": partial(run, "drives", *peer_options("minio"), "downloads"),
     "small-objects": partial(run, "drives", *peer_options("minio"), "--gib=1", "cpu"),
     "transfers": partial(run, "transfers", *peer_options("minio")),
     "cluster": partial(run, "cluster", *peer_options("minio", "garage"), "--settle=15", "3"),
