@@ -35,7 +35,7 @@ const DATA_PER_MANIFEST_BYTE: u64 = 16;
 const HEARTBEAT_BYTES_PER_MINUTE: u64 = 16 << 20;
 const MIN_HEARTBEAT_SECONDS: u64 = 60;
 /// On a slow disk, heartbeats renew the hold, which lasts five minutes. After 15 minutes without one,
-/// `prune` takes the backup for dead.
+/// `prune` considers the backup dead.
 const MAX_HEARTBEAT_SECONDS: u64 = 180;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -178,10 +178,12 @@ pub fn save_interval(len: u64, pack_target: u64) -> u64 {
     (len * DATA_PER_MANIFEST_BYTE).max(pack_target / 2)
 }
 
-/// After how long it is written again anyway, to show that the backup is running.
-pub fn heartbeat_interval(len: u64) -> Duration {
-    let seconds = len * 60 / HEARTBEAT_BYTES_PER_MINUTE;
-    Duration::from_secs(seconds.clamp(MIN_HEARTBEAT_SECONDS, MAX_HEARTBEAT_SECONDS))
+/// How long after a write it is written again anyway, to show that the backup is running. A slow
+/// write shortens the pause, so that the next one ends while the hold lasts.
+pub fn heartbeat_pause(len: u64, write_time: Duration) -> Duration {
+    let seconds = (len * 60 / HEARTBEAT_BYTES_PER_MINUTE).min(MAX_HEARTBEAT_SECONDS);
+    let seconds = seconds.saturating_sub(write_time.as_secs());
+    Duration::from_secs(seconds.max(MIN_HEARTBEAT_SECONDS))
 }
 
 #[cfg(test)]
@@ -262,8 +264,11 @@ mod tests {
 
     #[test]
     fn heartbeats_become_rarer_as_the_manifest_grows_but_never_stop() {
-        let seconds = [0, 16, 32, 48, 800].map(|mib| heartbeat_interval(mib << 20).as_secs());
-        assert_eq!(seconds, [60, 60, 120, 180, 180]);
+        let pause = |mib: u64, took| heartbeat_pause(mib << 20, Duration::from_secs(took));
+        let by_size = [0, 16, 32, 48, 800].map(|mib| pause(mib, 0).as_secs());
+        assert_eq!(by_size, [60, 60, 120, 180, 180]);
+        let by_write_time = [30, 200].map(|took| pause(800, took).as_secs());
+        assert_eq!(by_write_time, [150, 60]);
     }
 
     #[test]

@@ -207,9 +207,10 @@ impl RunningBackup<'_> {
         let _saving = self.saving.lock().await;
         let mut so_far = self.manifest.borrow().clone();
         so_far.alive_ms = clock::wall_ms();
+        let began = clock::now();
         so_far.write(self.place, UNFINISHED).await?;
-        self.next_heartbeat
-            .set(clock::now() + resume::heartbeat_interval(len));
+        let pause = resume::heartbeat_pause(len, began.elapsed());
+        self.next_heartbeat.set(clock::now() + pause);
         Ok(())
     }
 
