@@ -2,10 +2,19 @@
 
 use std::process::Command;
 
-/// The tests below pin their seeds, which were chosen with the fixed mix.
+/// The tests below pin their seeds, most of which were chosen with the fixed mix.
 fn simulate(arguments: &[&str]) -> String {
+    simulate_with("fixed", arguments)
+}
+
+/// The trace of a seed that passes.
+fn trace_of_swarm(arguments: &[&str]) -> String {
+    simulate_with("swarm", &[arguments, &["--trace"]].concat())
+}
+
+fn simulate_with(mix: &str, arguments: &[&str]) -> String {
     let ran = Command::new(env!("CARGO_BIN_EXE_simulate"))
-        .args(["--mix", "fixed"])
+        .args(["--mix", mix])
         .args(arguments)
         .output();
     let ran = match ran {
@@ -223,4 +232,21 @@ fn packs_survive_all_faults() {
         "2",
     ]);
     assert!(said.contains(" 0 failed"), "{said}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn single_node_reports_a_misdirected_read() {
+    let seed = ["--seeds=1", "--from=900062", "--nodes=1", "--drives=6"];
+    let said = trace_of_swarm(&seed);
+    assert!(said.contains("Read: damaged: frame"), "{said}");
+}
+
+/// The status names the fixed scheme that blocks the drain, and the drain ends once it is changed.
+#[test]
+#[ignore = "slow"]
+fn node_is_drained_after_its_scheme_is_narrowed() {
+    let seed = ["--seeds=1", "--from=900077", "--nodes=3", "--drives=2"];
+    let said = trace_of_swarm(&seed);
+    assert!(said.contains("reset the scheme through"), "{said}");
 }

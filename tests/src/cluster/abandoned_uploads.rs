@@ -73,7 +73,7 @@ impl AbandonedUploads {
                     });
             let judged = match ended.await {
                 RequestResult::Answered(answer) => {
-                    judge(answer, self.clients.nodes.is_damaged(node))
+                    judge(answer, self.clients.nodes.may_report_damage(node))
                 }
                 RequestResult::NoAnswer(why) => Ok(why.to_owned()),
             };

@@ -207,7 +207,7 @@ impl Buckets {
             // A damaged replica returns an explicit error for corrupt rows until they are repaired.
             RequestResult::Answered(Err(KvError::Damaged(why)))
                 if matches!(asked, BucketRequest::Read(_) | BucketRequest::Find)
-                    && !self.clients.nodes.is_damaged(node) =>
+                    && !self.clients.nodes.may_report_damage(node) =>
             {
                 self.wrong(format!("{call}: damaged: {why}"));
                 why

@@ -438,7 +438,9 @@ impl Clients {
                 return None;
             }
             // A damaged replica returns an explicit error for corrupt rows until they are repaired.
-            RequestResult::Answered(Err(KvError::Damaged(why))) if self.nodes.is_damaged(node) => {
+            RequestResult::Answered(Err(KvError::Damaged(why)))
+                if self.nodes.may_report_damage(node) =>
+            {
                 self.trace.say(format!(
                     "client {client} at node {node}: key {key} Read: damaged: {why}"
                 ));

@@ -154,6 +154,20 @@ pub async fn restore_if_all_failed(running: &Node) -> Result<bool, DriveCommandE
     restore_drives(running, node).await.map(|_| true)
 }
 
+/// Chooses the automatic scheme if the status says that the drives cannot hold the fixed one, which
+/// blocks the drain of a node. Returns whether that was necessary.
+pub async fn reset_scheme_if_too_wide(running: &Node) -> Result<bool, DriveCommandError> {
+    let drives = running.drives();
+    let warnings = drives.status().await?.warnings;
+    let is_too_wide = warnings
+        .iter()
+        .any(|warning| warning.contains("cannot hold the scheme"));
+    if is_too_wide {
+        drives.set_scheme(SchemeChoice::Auto).await?;
+    }
+    Ok(is_too_wide)
+}
+
 impl Simulation {
     pub(super) async fn audit_drives(&mut self) -> Result<(), String> {
         self.trace.say("audit of drives");

@@ -52,6 +52,8 @@ struct Member {
     disk_fails: bool,
     /// Bits were flipped on the disk.
     damaged: bool,
+    /// Some reads of the disk were misdirected.
+    has_misread: bool,
     /// The node was removed from the cluster and must no longer participate.
     removed: bool,
     /// The newest cluster version that its build supports.
@@ -104,6 +106,7 @@ fn new_member(seed: u64, node: u64, drives: usize) -> Member {
         disk_lost: false,
         disk_fails: false,
         damaged: false,
+        has_misread: false,
         removed: false,
         newest_version: ClusterVersion::NEWEST,
     }
@@ -444,6 +447,7 @@ impl Nodes {
             member.disk_fails = true;
             for (kind, per_million, fault) in faults {
                 member.disk.fail_rate(*kind, *per_million, *fault);
+                member.has_misread |= matches!(fault, Fault::Misdirect(_));
             }
             member.disk.clone()
         });
@@ -491,6 +495,15 @@ impl Nodes {
 
     pub fn is_damaged(&self, node: u64) -> bool {
         self.with(node, |member| member.damaged)
+    }
+
+    /// Whether a read may fail with an error that names corrupt data. A cluster that began as
+    /// one node may have no other replica to use after a misdirected read.
+    pub fn may_report_damage(&self, node: u64) -> bool {
+        let is_single = self.shared.founders == 1;
+        self.with(node, |member| {
+            member.damaged || (is_single && member.has_misread)
+        })
     }
 
     /// Whether any disk failed or was damaged.

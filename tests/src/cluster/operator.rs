@@ -13,7 +13,7 @@ use std::time::Duration;
 use minikv_core::env::clock;
 use minikv_core::node::{ClusterError, ClusterNode, MemberRole, Node, NodeState};
 
-use super::drive_audit::restore_if_all_failed;
+use super::drive_audit::{reset_scheme_if_too_wide, restore_if_all_failed};
 use super::nodes::Nodes;
 use super::trace::{Trace, now};
 use crate::rng::Rng;
@@ -139,6 +139,14 @@ impl Operator {
             if !matches!(restored, Some(Ok(false))) {
                 self.trace
                     .say(format!("restore the drives of node {node}: {restored:?}"));
+            }
+            let reset = self.ask(node, |running| async move {
+                reset_scheme_if_too_wide(&running).await
+            });
+            let reset = reset.await;
+            if !matches!(reset, Some(Ok(false))) {
+                self.trace
+                    .say(format!("reset the scheme through node {node}: {reset:?}"));
             }
         }
     }
