@@ -3,6 +3,7 @@
 #
 # Always true: each profile is built with one set of features, because another `-p` would compile the dependencies again.
 # Tests of the release binary often wait, so they come first, while the other builds can use the idle time.
+# Background work for a single core, such as the build of `faults`, comes early, while foreground steps use the other.
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/minikv-ci
 clients=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}
@@ -37,31 +38,6 @@ step_simulator() {
   cargo build "${release_packages[@]}" --quiet --bins
 }
 
-step lint background 10 tools
-step_lint() {
-  cargo fmt --all --check
-  shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,with-sudo}
-  shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh bench/*.sh \
-    compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
-  with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
-  # Without distance/__init__.py, which would have the same module name as bench/distance.py.
-  PYTHONPATH='' with_clients mypy --cache-dir /dev/null --strict bench/{,shared/}*.py compat-tests/helm compat-tests/distance/[!_]*.py \
-    compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} compat-tests/storage/snapshots_in_backups.py \
-    compat-tests/clients/{,tensorstore/}*.py compat-tests/replication/*.py compat-tests/migration/{object_history,other_stores,source_changes}.py
-  with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py compat-tests/release_files/host_system.py
-  PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
-  cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
-}
-
-step rust-api background 2
-step_rust_api() { tests/released/api/check.py; }
-
-step seeds background 5 simulator
-step_seeds() {
-  simulate --seeds 16 --twice-every 15
-  simulate --drives 2 --seeds 3 --twice-every 3
-}
-
 # The slow simulations of crashes, disk errors, corruption and membership changes, each with its seeded sample.
 # Optimized, they run ten times as fast. Those that are skipped measure speed, or have a sample in `seeds` or `tests`.
 step faults background 7 simulator
@@ -70,9 +46,34 @@ step_faults() {
     --skip drives::hard_disks:: --skip drives::ingest:: --skip drives::disk_sleep:: --skip drives::rebuild_speed::
 }
 
+step lint background 10 tools
+step_lint() {
+  cargo fmt --all --check
+  shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,with-sudo}
+  shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh bench/*.sh \
+    compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
+  with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
+  # Without distance/__init__.py, which would have the same module name as bench/distance.py.
+  PYTHONPATH='' with_clients mypy --cache-dir "$cache/mypy/tests" --strict bench/{,shared/}*.py compat-tests/helm compat-tests/distance/[!_]*.py \
+    compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} compat-tests/storage/snapshots_in_backups.py \
+    compat-tests/clients/{,tensorstore/}*.py compat-tests/replication/*.py compat-tests/migration/{object_history,other_stores,source_changes}.py
+  with_clients mypy --cache-dir "$cache/mypy/releases" --strict tests/released/api packaging/sbom.py compat-tests/release_files/host_system.py
+  PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
+  cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
+}
+
+step rust-api background 2
+step_rust_api() { tests/released/api/check.py; }
+
 # The models behind exactly-once commands, quotas, TTLs and transactions.
 step models background 2 test-build
 step_models() { cargo test --workspace --locked --lib -- --ignored duplicate_delivery:: model::; }
+
+step seeds background 5 simulator
+step_seeds() {
+  simulate --seeds 16 --twice-every 15
+  simulate --drives 2 --seeds 3 --twice-every 3
+}
 
 step tools foreground 5
 step_tools() {
