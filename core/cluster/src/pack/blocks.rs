@@ -22,7 +22,7 @@ use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::transit;
 use minikv_base::ids::DriveId;
 use minikv_state::read::StoredPack;
-use minikv_storage::drive::{READ_BUFFERS, SlotBlocks};
+use minikv_storage::drive::{Caching, READ_BUFFERS, SlotBlocks};
 use minikv_storage::erasure::Codec;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -124,6 +124,11 @@ impl Drives {
         })
     }
 
+    /// Whether a data fragment is likely unreadable.
+    pub(super) fn needs_decoding(&self, pack: &StoredPack) -> bool {
+        (0..pack.layout.scheme.data()).any(|slot| self.is_likely_unreadable(pack, slot))
+    }
+
     /// Reads at most a MiB of blocks of a slot as they are stored, including their checksums.
     pub async fn read_blocks(
         &self,
@@ -157,7 +162,13 @@ impl Drives {
         slot: usize,
         blocks: &Range<u64>,
     ) -> Result<Buffer, FragmentError> {
-        let mut direct = pin!(self.read_slot(pack, slot, blocks));
+        // Decoding a neighboring cell will read these blocks again.
+        let caching = if self.needs_decoding(pack) {
+            Caching::Always
+        } else {
+            Caching::IfRepeated
+        };
+        let mut direct = pin!(self.read_slot(pack, slot, blocks, caching));
         minikv_base::planted!("no-degraded-reads" => return direct.await);
         if pack.layout.scheme.parity() == 0 {
             return direct.await;
@@ -196,7 +207,7 @@ impl Drives {
         slot: usize,
         blocks: &Range<u64>,
     ) -> Result<Buffer, FragmentError> {
-        let direct = pin!(self.read_slot(pack, slot, blocks));
+        let direct = pin!(self.read_slot(pack, slot, blocks, Caching::Always));
         let slow = pin!(self.hedging.permit(pack, slot, self.link_delay(pack, slot)));
         if let Either::Left((read, _)) = select(direct, slow).await {
             return read;
@@ -212,10 +223,11 @@ impl Drives {
         pack: &StoredPack,
         slot: usize,
         blocks: &Range<u64>,
+        caching: Caching,
     ) -> Result<Buffer, FragmentError> {
         let missing = || FragmentError::Damaged(format!("fragment {slot} was lost"));
         let file = pack.file(slot).ok_or_else(missing)?;
-        let read = self.read_file(file, &pack.layout, blocks).await;
+        let read = self.read_file(file, &pack.layout, blocks, caching).await;
         match &read {
             Ok(_) | Err(FragmentError::Busy(_)) => self.hedging.note_answer(file.0),
             Err(FragmentError::Unavailable(_)) => self.hedging.avoid(pack, slot),
@@ -231,7 +243,9 @@ impl Drives {
         blocks: Range<u64>,
     ) -> BoxFuture<'a, Result<Buffer, FragmentError>> {
         Box::pin(async move {
-            let (present, inputs) = self.read_others(pack, Some(slot), &blocks).await?;
+            let (present, inputs) = self
+                .read_others(pack, Some(slot), &blocks, Caching::Always)
+                .await?;
             self.decode_blocks(pack, slot, &blocks, &present, &inputs)
         })
     }
@@ -270,7 +284,9 @@ impl Drives {
         blocks: &Range<u64>,
     ) -> Result<Vec<Bytes>, FragmentError> {
         let scheme = pack.layout.scheme;
-        let (present, inputs) = self.read_others(pack, None, blocks).await?;
+        let (present, inputs) = self
+            .read_others(pack, None, blocks, Caching::IfRepeated)
+            .await?;
         let missing = Vec::from_iter((0..scheme.data()).filter(|slot| !present.contains(slot)));
         let decoder = Codec::new(scheme).decoder(&present, &missing);
         let decoder = decoder.ok_or_else(|| FragmentError::Damaged("invalid slot".to_owned()))?;
@@ -302,6 +318,7 @@ impl Drives {
         pack: &StoredPack,
         except: Option<usize>,
         blocks: &Range<u64>,
+        caching: Caching,
     ) -> Result<(Vec<usize>, Vec<Buffer>), FragmentError> {
         let scheme = pack.layout.scheme;
         let mut slots: Vec<usize> = (0..scheme.width())
@@ -314,7 +331,7 @@ impl Drives {
             let is_doubtful = pack.row.slots[*slot].damaged || self.hedging.is_avoided(pack, *slot);
             (is_doubtful, is_remote)
         });
-        let read = |slot| async move { (slot, self.read_slot(pack, slot, blocks).await) };
+        let read = |slot| async move { (slot, self.read_slot(pack, slot, blocks, caching).await) };
         let mut untried = slots.iter().copied();
         let mut failed = Vec::new();
         let mut reading: FuturesUnordered<_> =

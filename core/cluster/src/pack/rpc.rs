@@ -22,8 +22,8 @@ use minikv_proto::peer::{ask, reply};
 use minikv_state::entry::crc64;
 use minikv_state::read::StoredPack;
 use minikv_storage::drive::{
-    AppendPiece, Drive, DriveError, FragmentName, PAGE_BLOCK_BYTES, PackLayout, PackTrailer,
-    SlotBlocks,
+    AppendPiece, Caching, Drive, DriveError, FragmentName, PAGE_BLOCK_BYTES, PackLayout,
+    PackTrailer, SlotBlocks,
 };
 
 use super::{Drives, FragmentError};
@@ -217,13 +217,16 @@ impl Drives {
         (drive, name): (DriveId, FragmentName),
         layout: &'a PackLayout,
         blocks: &'a Range<u64>,
+        caching: Caching,
     ) -> BoxFuture<'a, Result<Buffer, FragmentError>> {
         Box::pin(async move {
             let (range, block_bytes) = (layout.file_range(blocks), layout.block_bytes());
             let read = async {
                 let node = match self.route(drive).await? {
                     Route::Local(local) => {
-                        return Ok(local.read_blocks(name, block_bytes, range).await?);
+                        return Ok(local
+                            .read_blocks_with(name, block_bytes, range, caching)
+                            .await?);
                     }
                     Route::Remote(node) => node,
                 };

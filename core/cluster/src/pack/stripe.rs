@@ -91,8 +91,7 @@ pub(crate) fn in_stripes(
 
 impl Drives {
     pub(crate) fn prefers_whole_stripes(&self, pack: &StoredPack) -> bool {
-        (0..pack.layout.scheme.data()).any(|slot| self.is_likely_unreadable(pack, slot))
-            || self.saves_transfers_by_decoding(pack)
+        self.needs_decoding(pack) || self.saves_transfers_by_decoding(pack)
     }
 
     /// Whether this node has a parity fragment of the pack, and another node a data fragment.

@@ -16,14 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use minikv_base::env::descriptors;
 use minikv_base::env::disk::{Backing, DirLock, Disk, Open};
+use minikv_base::env::{descriptors, memory};
 use minikv_base::ids::DriveId;
 use minikv_proto::drive::Label;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::append::Appends;
+use super::caching::RecentReads;
 use super::label::{self, DriveContents};
 use super::queue::IoQueue;
 use super::read::OpenFiles;
@@ -88,6 +89,7 @@ pub(super) struct DriveState {
     pub path: PathBuf,
     pub health: Mutex<DriveHealth>,
     pub files: OpenFiles,
+    pub recent_reads: Mutex<RecentReads>,
     pub uploads: Uploads,
     pub appends: Appends,
     /// The fsyncs that complete a fragment or an upload.
@@ -123,6 +125,7 @@ impl Drive {
                 path,
                 health: Mutex::new(health),
                 files: OpenFiles::default(),
+                recent_reads: Mutex::new(RecentReads::new(memory::budget())),
                 uploads: Uploads::default(),
                 appends: Appends::default(),
                 fsyncs: RecentFsyncs::default(),

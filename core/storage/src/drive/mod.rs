@@ -8,6 +8,7 @@
 //! | `queue` | the threads of one drive |
 //! | `device` | a drive's state and health |
 //! | `read`, `write`, `append` | I/O on fragment files |
+//! | `caching` | which reads bypass the page cache (pure) |
 //! | `append_queue` | pieces that wait to be appended |
 //! | `snapshot_files` | I/O on snapshots of the data directory |
 //! | `erase` | empties a drive again |
@@ -18,6 +19,7 @@
 mod append;
 mod append_queue;
 mod appended;
+mod caching;
 mod device;
 mod encoder;
 mod erase;
@@ -35,6 +37,7 @@ mod write;
 
 pub use append::AppendPiece;
 pub use appended::AppendedRun;
+pub use caching::Caching;
 pub use device::{Drive, DriveHealth};
 pub use encoder::{CELL_BUFFERS, PackEncoder, SMALL_CELL_BUFFERS, WrongParity, split_off_front};
 pub use erase::erase;

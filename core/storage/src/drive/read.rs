@@ -19,7 +19,7 @@ use super::device::{DriveReadError, DriveState};
 use super::layout::{BLOCK_BYTES, BLOCKS_PER_READ, PackLayout, SlotBlocks, blocks_per_read};
 use super::name::{self, FRAGMENTS};
 use super::trailer::FOOTER;
-use super::{Drive, DriveError, FragmentName, PackTrailer};
+use super::{Caching, Drive, DriveError, FragmentName, PackTrailer};
 
 /// Each holds the blocks of one read.
 pub static READ_BUFFERS: BufferPool =
@@ -122,6 +122,19 @@ impl Drive {
         block_bytes: u32,
         range: Range<u64>,
     ) -> Result<Buffer, DriveError> {
+        self.read_blocks_with(name, block_bytes, range, Caching::Always)
+            .await
+    }
+
+    /// Like `read_blocks`, but may bypass the page cache.
+    #[doc(hidden)]
+    pub async fn read_blocks_with(
+        &self,
+        name: FragmentName,
+        block_bytes: u32,
+        range: Range<u64>,
+        caching: Caching,
+    ) -> Result<Buffer, DriveError> {
         self.require_online()?;
         let len = range.end.saturating_sub(range.start);
         if !(1..=BLOCK_BYTES).contains(&block_bytes)
@@ -143,9 +156,13 @@ impl Drive {
                 .map_err(|what| DriveError::Damaged(what.to_string()));
         }
         let open = self.state.files.get(&name);
-        if let Some(cached) = open
-            .as_ref()
-            .and_then(|file| file.try_read_at(&mut buffer, read.offset))
+        let uses_cache =
+            caching == Caching::Always || self.state.recent_reads.lock().admit(&name, &range);
+        // Even a nonblocking read that misses the cache makes the kernel fill it.
+        if uses_cache
+            && let Some(cached) = open
+                .as_ref()
+                .and_then(|file| file.try_read_at(&mut buffer, read.offset))
             && read.check(&buffer, cached).is_ok()
         {
             self.state.health.lock().read_bytes += len;
@@ -165,7 +182,11 @@ impl Drive {
                     }
                 };
                 file.readable_at(read.offset, len).await;
-                let result = file.read_at(&mut buffer, read.offset);
+                let result = if uses_cache {
+                    file.read_at(&mut buffer, read.offset)
+                } else {
+                    file.read_uncached_at(&mut buffer, read.offset)
+                };
                 read.check(&buffer, result)
             };
             verified

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod appends;
+mod caching;
 mod golden;
 mod labels;
 mod packs;

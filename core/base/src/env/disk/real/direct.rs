@@ -50,6 +50,10 @@ fn with_buffer<T>(transfer: impl FnOnce(&mut [u8]) -> T) -> T {
     result
 }
 
+fn is_aligned(bytes: &[u8]) -> bool {
+    (bytes.len() | bytes.as_ptr().addr()).is_multiple_of(BLOCK)
+}
+
 pub(super) enum Appended {
     Done,
     /// The file system rejects direct writes. Repeat the whole write through the page cache.
@@ -90,8 +94,7 @@ impl DirectWriter {
         if end.next_multiple_of(BLOCK as u64) > self.len {
             return Ok(Appended::Unsupported);
         }
-        let is_aligned = |part: &Bytes| (part.len() | part.as_ptr().addr()).is_multiple_of(BLOCK);
-        if at.is_multiple_of(BLOCK as u64) && parts.iter().all(is_aligned) {
+        if at.is_multiple_of(BLOCK as u64) && parts.iter().all(|part| is_aligned(part)) {
             self.tail = None;
             return write_parts(&self.file, parts, at);
         }
@@ -156,6 +159,9 @@ pub(super) fn read(file: &fs::File, buf: &mut [u8], at: u64) -> io::Result<Optio
     let Some(direct) = reopen(file, fs::OpenOptions::new().read(true)) else {
         return Ok(None);
     };
+    if at.is_multiple_of(BLOCK as u64) && is_aligned(buf) {
+        return read_blocks(&direct, buf, at);
+    }
     with_buffer(|buffer| {
         let mut done = 0;
         for part in buf.chunks_mut(BUFFER - BLOCK) {
@@ -180,10 +186,20 @@ fn read_through(
     let lead = (at % BLOCK as u64) as usize;
     let length = (lead + buf.len()).next_multiple_of(BLOCK);
     let blocks = &mut buffer[..length];
+    let Some(done) = read_blocks(direct, blocks, at - lead as u64)? else {
+        return Ok(None);
+    };
+    let read = done.saturating_sub(lead).min(buf.len());
+    buf[..read].copy_from_slice(&blocks[lead..lead + read]);
+    Ok(Some(read))
+}
+
+/// Reads whole blocks into an aligned buffer.
+fn read_blocks(direct: &fs::File, blocks: &mut [u8], at: u64) -> io::Result<Option<usize>> {
     let mut done = 0;
     // A read ends within a block only at the end of the file.
-    while done < length && done.is_multiple_of(BLOCK) {
-        match rustix::io::pread(direct, &mut blocks[done..], at - lead as u64 + done as u64) {
+    while done < blocks.len() && done.is_multiple_of(BLOCK) {
+        match rustix::io::pread(direct, &mut blocks[done..], at + done as u64) {
             Ok(0) => break,
             Ok(read) => done += read,
             Err(Errno::INTR) => {}
@@ -191,9 +207,7 @@ fn read_through(
             Err(error) => return Err(error.into()),
         }
     }
-    let read = done.saturating_sub(lead).min(buf.len());
-    buf[..read].copy_from_slice(&blocks[lead..lead + read]);
-    Ok(Some(read))
+    Ok(Some(done))
 }
 
 /// Writes aligned parts with one call, so that a hard disk does not miss a revolution between them.

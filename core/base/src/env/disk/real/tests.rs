@@ -121,6 +121,24 @@ fn uncached_reads_return_any_range() {
 }
 
 #[test]
+fn uncached_read_into_an_aligned_buffer_stops_at_the_end_of_the_file() {
+    with_each_implementation(|file, _| {
+        let bytes: Vec<u8> = (0..20_001).map(|at| (at % 251) as u8).collect();
+        block_on(file.write_at(&[bytes.clone().into()], 0)).unwrap();
+        let mut memory = vec![0u8; 3 * 4096];
+        let skip = memory.as_ptr().addr().wrapping_neg() % 4096;
+        let back = &mut memory[skip..skip + 8192];
+        for at in [0, 4096, 16_384, 20_480] {
+            let read = file.read_uncached_at(back, at as u64).unwrap();
+            let expected = bytes
+                .get(at..bytes.len().min(at + 8192))
+                .unwrap_or_default();
+            assert_eq!(&back[..read], expected, "at {at}");
+        }
+    });
+}
+
+#[test]
 fn open_file_detects_its_deletion() {
     with_each_implementation(|file, path| {
         assert!(!file.is_deleted());
