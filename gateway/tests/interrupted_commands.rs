@@ -39,8 +39,7 @@ fn signal_when(child: &Child, number: i32, has_begun: impl Fn() -> bool) {
         std::thread::sleep(Duration::from_millis(20));
         has_begun()
     }));
-    let words = [format!("-{number}"), child.id().to_string()];
-    assert!(Command::new("kill").args(words).status().unwrap().success());
+    minikv_tests::server_process::send_signal(child, &number.to_string()).unwrap();
 }
 
 #[test]

@@ -251,6 +251,9 @@ fn invalid_configuration_is_rejected_and_the_old_one_survives_a_kill() {
 
 #[test]
 fn example_in_the_manual_works_as_written() {
+    if crate::process::skips_without_curl() {
+        return;
+    }
     let site = Site::start();
     let page = include_str!("../../docs/guides/websites.md").replace("127.0.0.1:9080", &site.port);
     assert!(run_examples(site.home.path(), &page).ends_with("<h1>Hello</h1>\n"));

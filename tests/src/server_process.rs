@@ -40,6 +40,16 @@ impl ReadyLine {
     }
 }
 
+/// Sends a signal, given by its name or number.
+pub fn send_signal(child: &Child, signal: &str) -> Result<(), String> {
+    // The shell's own command, because a minimal system has no program named `kill`.
+    let line = format!("kill -{signal} {}", child.id());
+    match Command::new("sh").args(["-c", &line]).status() {
+        Ok(status) if status.success() => Ok(()),
+        other => Err(format!("{line}: {other:?}")),
+    }
+}
+
 impl ServerProcess {
     /// Runs `command` with its standard error in `log`.
     pub fn spawn(command: &mut Command, log: File) -> io::Result<ServerProcess> {
@@ -74,11 +84,7 @@ impl ServerProcess {
 
     /// Sends the named signal, such as TERM.
     pub fn signal(&self, name: &str) -> Result<(), String> {
-        let pid = self.id().to_string();
-        match Command::new("kill").args(["-s", name, &pid]).status() {
-            Ok(status) if status.success() => Ok(()),
-            other => Err(format!("kill -s {name} {pid}: {other:?}")),
-        }
+        send_signal(&self.child, name)
     }
 
     /// Sends SIGKILL, and blocks until the process has exited.

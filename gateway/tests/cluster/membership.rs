@@ -128,9 +128,7 @@ fn server_waiting_to_join_can_be_stopped() {
     while !joining.data_dir.join("node.pem").exists() && began.elapsed().as_secs() < 20 {
         std::thread::sleep(Duration::from_millis(20));
     }
-    let pid = child.id().to_string();
-    let stopped = Command::new("kill").args(["-TERM", &pid]).status();
-    assert!(stopped.unwrap().success());
+    minikv_tests::server_process::send_signal(&child, "TERM").unwrap();
     let began = Instant::now();
     let mut ended = None;
     while ended.is_none() && began.elapsed().as_secs() < 5 {

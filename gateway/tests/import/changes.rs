@@ -102,11 +102,7 @@ async fn stopped_import_resumes() {
                 "nothing is copied"
             );
         }
-        let pid = import.id().to_string();
-        let kill = std::process::Command::new("kill")
-            .args(["-s", signal, &pid])
-            .status();
-        assert!(kill.unwrap().success());
+        minikv_tests::server_process::send_signal(&import, signal).unwrap();
         import.wait().unwrap();
     }
     let before = here.copied("many").await;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::World;
-use super::process::{repository, text};
+use super::process::{repository, skips_without_curl, text};
 
 /// Blocks of the page: language and lines.
 fn blocks(page: &str) -> Vec<(&str, &str)> {
@@ -40,6 +40,9 @@ fn named(output: &str) -> String {
 
 #[test]
 fn every_example_in_the_manual_works_as_written() {
+    if skips_without_curl() {
+        return;
+    }
     let world = World::start(&[]);
     let page = std::fs::read_to_string(repository().join("docs/guides/kv.md")).unwrap();
     let blocks = blocks(&page);

@@ -72,6 +72,15 @@ pub fn fails(dir: &Path, args: &[&str]) -> (i32, String) {
     (output.status.code().unwrap(), text(&output.stderr))
 }
 
+/// Reports the test as skipped, and returns true, if curl is not installed.
+pub fn skips_without_curl() -> bool {
+    let is_missing = Command::new("curl").arg("--version").output().is_err();
+    if is_missing {
+        minikv_base::skipped::report("curl is not installed");
+    }
+    is_missing
+}
+
 /// Runs the shell examples of a page of the manual as one script, and returns its output.
 pub fn run_examples(dir: &Path, page: &str) -> String {
     let script: String = page
