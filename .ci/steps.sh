@@ -23,6 +23,7 @@ apt_install() {
 }
 with_clients() { PATH=$clients/venv/bin:$clients/bin:$clients/minio/bin:$PATH "$@"; }
 client_tests() { MINIKV_BIN=$minikv bash compat-tests/run.sh "$@"; }
+unit_tests() { cargo test --workspace --locked --lib -- "$@"; }
 process_tests() { MINIKV_BINARY=$minikv cargo test --workspace --locked --test integration -- "$@"; }
 simulation_tests() { cargo test "${release_packages[@]}" --test simulation -- --test-threads "$(nproc)" "$@"; }
 simulate() { "$release/simulate" --jobs "$(nproc)" "$@"; }
@@ -49,7 +50,7 @@ step_faults() {
 step lint background 10 tools
 step_lint() {
   cargo fmt --all --check
-  shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,with-sudo}
+  shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,test-runner,with-sudo} tests/{fresh_clone,rocksdb}.sh
   shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh bench/*.sh \
     compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
@@ -67,7 +68,7 @@ step_rust_api() { tests/released/api/check.py; }
 
 # The models behind exactly-once commands, quotas, TTLs and transactions.
 step models background 2 test-build
-step_models() { cargo test --workspace --locked --lib -- --ignored duplicate_delivery:: model::; }
+step_models() { unit_tests --ignored duplicate_delivery:: model::; }
 
 step seeds background 5 simulator
 step_seeds() {
@@ -94,6 +95,9 @@ step_release() {
   cargo rustc --release --locked --quiet -p minikv --bin minikv -- -C target-feature=+crt-static
   install -D "$release/minikv" "$minikv"
 }
+
+step runner foreground 1
+step_runner() { .ci/test-runner; }
 
 step helm foreground 1
 step_helm() { compat-tests/helm/render.sh "$clients/venv/bin/python"; }
@@ -164,6 +168,9 @@ step_slow_process_tests() { process_tests --ignored --test-threads 4; }
 
 step tests foreground 6 test-build
 step_tests() { cargo test --workspace --locked; }
+
+step unassigned-tests foreground 1 test-build
+step_unassigned_tests() { source .ci/unassigned-tests.sh; }
 
 # Wrong clocks, restored nodes, and drives that move, fail or fill up.
 step accidents foreground 5 simulator

@@ -34,5 +34,5 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: .ci/install-rust
-      - run: cargo test --locked --lib -p minikv-base -p minikv-storage -p minikv-state -p minikv-node -p minikv-model -p minikv-config -- --include-ignored --skip log::tests::figures --skip write_golden_files
+      - run: cargo test --locked --lib -p minikv-base -p minikv-storage -p minikv-state -p minikv-node -p minikv-model -p minikv-config -- --include-ignored --skip log::tests::figures
       - run: cargo build --locked && tests/smoke.sh target/debug/minikv

@@ -20,7 +20,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      # Six steps have a budget of at most three hours. That leaves three for the builds that they need.
+      # A job has six hours for its steps and the builds that they need.
       - id: list
         run: |
           shards=$(.ci/run --list | awk '$2 == "full" { print $1 }' | xargs -n 6 | jq -Rnc '[inputs]')

@@ -1,8 +1,8 @@
 //! Tests against the files in `golden/`, which were written by the first version and never change.
 //!
 //! The current writer must produce the same bytes (or raise the format version), and the current
-//! reader must read them. After a format change, add a new set under a new name:
-//! `cargo test -p minikv-storage write_golden_files -- --ignored`.
+//! reader must read them. After a format change, add a new set under a new name. With
+//! `MINIKV_WRITE_GOLDEN=1`, the tests write the files that are missing.
 
 #![allow(clippy::unwrap_used)]
 
@@ -197,7 +197,17 @@ fn manifest_files(manifest: &EngineManifest, suffix: &str) -> Files {
 
 /// Every later version must read existing stores, so no byte may change unnoticed.
 #[test]
+#[allow(clippy::disallowed_methods, reason = "writes to the source tree")]
 fn writer_produces_the_golden_bytes() {
+    if std::env::var_os("MINIKV_WRITE_GOLDEN").is_some() {
+        let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/engine/golden");
+        for (name, bytes) in written() {
+            let path = dir.join(name);
+            if !path.exists() {
+                std::fs::write(path, bytes).unwrap();
+            }
+        }
+    }
     for ((name, bytes), (golden_name, golden)) in written().iter().zip(GOLDEN) {
         assert_eq!(name, golden_name);
         assert!(
@@ -260,18 +270,4 @@ fn reader_reads_the_golden_bytes() {
         );
         assert_eq!(table.live(Stream::Blob, 2).bytes, 65_536 + (1 << 20));
     });
-}
-
-/// Run this manually to create the golden files for a new format.
-#[test]
-#[ignore = "writes golden files"]
-#[allow(
-    clippy::disallowed_methods,
-    reason = "a developer's tool, not the store"
-)]
-fn write_golden_files() {
-    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/engine/golden");
-    for (name, bytes) in written() {
-        std::fs::write(dir.join(name), bytes).unwrap();
-    }
 }
