@@ -3,7 +3,7 @@
   bench/run.sh drives [--minio BINARY] [--gib N] [SECTION...]
 
 Run `cargo build --release -p minikv -p s3load` first. The drives are directories in MINIKV_BENCH_DIR or a temporary directory,
-which needs five times N GiB. The sections `writes`, `ingest` and `small` mount loop devices, and therefore need root.
+which needs five times N GiB, or 15 GiB for `downloads`. The sections `writes`, `ingest` and `small` mount loop devices, and therefore need root.
 """
 
 import argparse
@@ -194,17 +194,18 @@ def evict_from_page_cache(home: Path) -> None:
 
 def downloads(options: Options) -> None:
     """MB/s, and in parentheses the server's CPU-s/GB. The servers take turns, and each figure is the median of nine runs."""
-    large = "--size 256MiB --concurrency 1 --objects 1 --count 1 --prefix large/"
+    runs = 9
+    large = "--size 256MiB --concurrency 1 --objects 1 --count 1 --prefix large"
     medium = "--size 16MiB --concurrency 8 --objects 16 --count 32 --prefix 16/"
-    loads = [("256 MiB, one client, cached", large, False), ("256 MiB, one client, from disk", large, True), ("16 MiB, eight clients, cached", medium, False)]
+    unread = {drives: [f"{large}-{drives}-{number}/" for number in range(runs)] for drives in (DRIVES, DRIVES - 2)}
 
     def run(server: Server, home: Path, load: str, is_evicted: bool) -> Report:
         if is_evicted:
             evict_from_page_cache(home)
         return server.load(f"--op get --no-preload {load}")
 
-    def cell(runs: tuple[Report, ...]) -> str:
-        rate, cost = (statistics.median(each[field] for each in runs) for field in ("mb_per_s", "server_cpu_s_per_gb"))
+    def cell(reports: tuple[Report, ...]) -> str:
+        rate, cost = (statistics.median(each[field] for each in reports) for field in ("mb_per_s", "server_cpu_s_per_gb"))
         return f"{rate:,.0f} ({cost:.2f})"
 
     with ExitStack() as stack:
@@ -212,17 +213,23 @@ def downloads(options: Options) -> None:
         for name in ["minikv", *(["MinIO"] if options.minio else [])]:
             home = stack.enter_context(directory(options))
             server = stack.enter_context(minikv(home) if name == "minikv" else minio(options.minio or "", home))
-            server.load(f"--op put {large}")
+            for load in [*unread[DRIVES], *unread[DRIVES - 2]]:
+                server.load(f"--op put {load}")
             server.fill(16, 256)
             stores[name] = server, home
         os.sync()
         print(f"| Download | Drives | {' | '.join(stores)} |\n{'|---' * (len(stores) + 2)}|")
-        for drives in DRIVES, DRIVES - 2:
+        for drives, objects in unread.items():
             if drives < DRIVES:
                 for name, store in stores.items():
                     remove_two_drives(name, *store)
-            for title, load, is_evicted in loads:
-                rounds = [[run(*store, load, is_evicted) for store in stores.values()] for _ in range(9)]
+            for title, loads, is_evicted in [
+                ("256 MiB, one client, first download", objects, True),
+                ("256 MiB, one client, second download, from disk", objects, True),
+                ("256 MiB, one client, cached", objects[-1:] * runs, False),
+                ("16 MiB, eight clients, cached", [medium] * runs, False),
+            ]:
+                rounds = [[run(*store, load, is_evicted) for store in stores.values()] for load in loads]
                 print(f"| {title} | {drives} | {' | '.join(map(cell, zip(*rounds, strict=True)))} |", flush=True)
         if not stores["minikv"][0].metric("minikv_erasure_degraded_reads_total"):
             raise BenchError("no read was degraded")
