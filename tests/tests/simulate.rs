@@ -250,3 +250,15 @@ fn node_is_drained_after_its_scheme_is_narrowed() {
     let said = trace_of_swarm(&seed);
     assert!(said.contains("reset the scheme through"), "{said}");
 }
+
+#[test]
+#[ignore = "slow"]
+fn growing_cluster_loses_only_disks_that_it_can_spare() {
+    for (seed, spared) in [
+        ("--from=16411810", "a group may lack replicas"),
+        ("--from=16411826", "the sole founder keeps its disk"),
+    ] {
+        let said = trace_of_swarm(&["--seeds=1", seed, "--nodes=1", "--drives=6"]);
+        assert!(said.contains(spared), "{said}");
+    }
+}

@@ -253,6 +253,11 @@ impl Nodes {
         })
     }
 
+    /// The number of nodes that the cluster began with.
+    pub fn founders(&self) -> u64 {
+        self.shared.founders
+    }
+
     pub fn count(&self) -> u64 {
         self.shared.members.lock().len() as u64
     }
@@ -500,7 +505,7 @@ impl Nodes {
     /// Whether a read may fail with an error that names corrupt data. A cluster that began as
     /// one node may have no other replica to use after a misdirected read.
     pub fn may_report_damage(&self, node: u64) -> bool {
-        let is_single = self.shared.founders == 1;
+        let is_single = self.founders() == 1;
         self.with(node, |member| {
             member.damaged || (is_single && member.has_misread)
         })

@@ -78,7 +78,7 @@ impl Storm {
         nodes.all(|node| Some(node) == down || self.nodes.running(node).is_some())
     }
 
-    fn has_three_copies(&self) -> bool {
+    pub(super) fn has_three_copies(&self) -> bool {
         let running = self
             .nodes
             .intact()

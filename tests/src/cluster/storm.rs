@@ -365,9 +365,19 @@ impl Storm {
         self.nodes.start(node);
     }
 
+    /// Whether the cluster began with fewer than three nodes, and a group may not have three replicas yet.
+    fn may_lack_replicas(&self) -> bool {
+        let may_lack = self.nodes.founders() < 3 && !self.has_three_copies();
+        if may_lack {
+            self.trace
+                .say("no disk is harmed, because a group may lack replicas");
+        }
+        may_lack
+    }
+
     /// The one node whose disk may be damaged: see `disks`.
     pub(super) fn node_to_damage(&mut self) -> Option<u64> {
-        if !self.nodes.lost_disks().is_empty() || self.nodes.count() < 3 {
+        if !self.nodes.lost_disks().is_empty() || self.may_lack_replicas() {
             return None;
         }
         let any = self.any_node();
@@ -483,10 +493,14 @@ impl Storm {
         self.nodes.resume_all();
         clock::sleep(EXCHANGE_TIME).await;
         // Fewer copies are guaranteed during membership changes.
-        if !self.nodes.is_settled() {
+        if !self.nodes.is_settled() || self.may_lack_replicas() {
             return;
         }
         let node = self.victim();
+        // It could forget that it has peers; see the limits in docs/internals/decisions/boot-numbers.md.
+        if node == 1 && self.nodes.founders() == 1 {
+            return self.trace.say("the sole founder keeps its disk");
+        }
         if self.nodes.is_removed(node) {
             return;
         }
