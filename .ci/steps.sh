@@ -80,7 +80,7 @@ step tools foreground 5
 step_tools() {
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
-  apt_install btrfs-progs curl e2fsprogs faketime iproute2 jq ldap-utils openssl shellcheck slapd strace valgrind xfsprogs zstd
+  apt_install btrfs-progs curl e2fsprogs faketime iproute2 jq ldap-utils nftables openssl shellcheck slapd strace valgrind xfsprogs zstd
   PATH=$PATH:$cache/deny/bin command -v cargo-deny >/dev/null ||
     micromamba create -y -q -p "$cache/deny" -c conda-forge cargo-deny=0.19.0 >/dev/null ||
     cargo install --locked --quiet cargo-deny --version 0.20.2

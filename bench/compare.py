@@ -20,13 +20,12 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 
+from harness import free_port, is_listening
 from shared import launcher
 from shared.launcher import (
     ACCESS,
     RELEASE,
     SECRET,
-    free_port,
-    is_listening,
     scratch,
 )
 

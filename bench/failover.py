@@ -58,7 +58,7 @@ def main() -> None:
     args = parser.parse_args()
     pauses = []
     with scratch() as home, ExitStack() as stack:
-        with launcher.dev_cluster(args.binary, home, port=19510) as nodes:
+        with launcher.dev_cluster(args.binary, home) as nodes:
             ok(call(connect(nodes[0].http_port), "PUT", "/kv/v1/kv/0", VALUE))
             lines, environments = ({node.port: Path(f"/proc/{node.pid}/{file}").read_text().split("\0")[:-1] for node in nodes} for file in ("cmdline", "environ"))
 

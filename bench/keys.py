@@ -17,12 +17,12 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness import free_port
 from kv import VALUE
 from shared import launcher
 from shared.launcher import (
     RELEASE,
     cpu_seconds,
-    free_port,
     scratch,
 )
 from shared.signing import BASIC

@@ -14,11 +14,13 @@ import threading
 import time
 from collections.abc import Callable
 
+from harness import free_port
 from shared import launcher
 from shared.launcher import Server, cpu_seconds, memory_mib, scratch
 from shared.signing import BASIC, signed
 
-S3, HTTP = 19030, 19031
+S3 = free_port(3)
+HTTP = S3 + 1
 CONNECTIONS = 4
 KEYS = 4000
 VALUE = b"v" * 100

@@ -11,7 +11,7 @@ for argument in "$@"; do
 done
 start_cluster
 endpoints=http://$s3,http://127.0.0.1:$((port + 10)) admin=http://$http
-use_port $((port + 30)) # of the new node
+take_ports 3 # of the new node
 
 # A low, steady request rate, so that latencies reflect the store rather than queueing.
 small() { s3load --bucket small --create-bucket --op mixed --size 4KiB --concurrency 8 --rate 100 --duration 5 >>"$dir/$1"; }

@@ -105,7 +105,7 @@ count() { # BINARY: prints one line per operation, with its instruction count
     start "$1"
   else
     create_tenants "$1"
-    MINIKV_STORE_SEGMENT_MIB=8 launch node
+    MINIKV_STORE_SEGMENT_MIB=8 resume_server
   fi
   for round in 1 2 3 4; do load --create-bucket --op put --count 300 --prefix "$round/" >/dev/null; done
   one HEAD 300 s3 --op stat --no-preload --objects 300

@@ -21,7 +21,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import responds
+from harness import Server, free_port
 from shared import launcher
 from shared.launcher import (
     ACCESS,
@@ -53,30 +53,14 @@ REPLICAS = 3
 SEGMENT_FILL = 0.8
 
 
-class Node:
+class Node(Server):
     def __init__(self, binary: str, data: Path, port: int, env: dict[str, str]) -> None:
-        self.binary, self.data, self.port, self.env = binary, data, port, env
-        self.process: subprocess.Popen[bytes] | None = None
-
-    def start(self) -> None:
-        line = [*launcher.server_line(self.binary, self.port, self.port + 1), f"--rpc-addr=127.0.0.1:{self.port + 2}", f"--data-dir={self.data}"]
-        self.process = launcher.spawn(line, self.data.with_suffix(".log"), self.env)
-
-    def kill(self) -> None:
-        if self.process:
-            self.process.kill()
-            self.process.wait()
+        self.data = data.resolve()
+        super().__init__(os.path.abspath(binary), self.data.parent, data.name, launcher.environment(env | {"MINIKV_DATA_DIR": str(self.data)}), port)
+        self.env = env
 
     def pid(self) -> int:
-        if not self.process or self.process.poll() is not None:
-            raise BenchError(f"{self.data.name} has exited")
-        return self.process.pid
-
-    def is_ready(self) -> bool:
-        return responds(f"http://127.0.0.1:{self.port + 1}/readyz")
-
-    def wait_until_ready(self) -> None:
-        until(f"{self.data.name} is ready", lambda: self.pid() > 0 and self.is_ready())
+        return self.running_process().pid
 
     def descriptors(self) -> int:
         """Excludes connections."""
@@ -163,13 +147,13 @@ def restart(nodes: list[Node]) -> float:
     """Seconds until the node with the most segments is ready and lists a key. Its peers start first, so it has a majority."""
     *peers, largest = sorted(nodes, key=Node.segments)
     for node in peers:
-        node.start()
+        node.launch("--quiet")
     # With fewer than three nodes, there is no majority without this node.
     for node in peers if len(nodes) >= REPLICAS else []:
         node.wait_until_ready()
     began = time.monotonic()
-    largest.start()
-    largest.wait_until_ready()
+    largest.launch("--quiet")
+    largest.wait_until_ready(interval=0.01)
     connection = Connection(largest.port)
     until("the bucket is served", lambda: connection.once("GET", BUCKET, "list-type=2&max-keys=1")[0] == 200)
     return time.monotonic() - began
@@ -216,15 +200,16 @@ def soak(count: int, home: Path, options: argparse.Namespace) -> bool:
     # Ensures that releases and compaction also occur in the first tenth of the run.
     settings["RELEASE_AFTER_SECONDS"] = max(1, options.seconds // 120)
     env = {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET} | {f"MINIKV_STORE_{name}": str(value) for name, value in settings.items()}
-    nodes = [Node(options.binary, home / f"node-{number}", options.port + 10 * number, env) for number in range(count)]
+    port = free_port(10 * count)
+    nodes = [Node(options.binary, home / f"node-{number}", port + 10 * number, env) for number in range(count)]
     clients = [Client(number, nodes[number % count].port) for number in range(CLIENTS)]
     try:
         if count > 1:
             form_cluster(nodes)
         for node in nodes:
             if count > 1:
-                node.env = env | {"MINIKV_ADVERTISE_ADDR": f"127.0.0.1:{node.port + 2}"}
-            node.start()
+                node.environment["MINIKV_ADVERTISE_ADDR"] = node.rpc
+            node.launch("--quiet")
         for node in nodes:
             node.wait_until_ready()
         Connection(nodes[0].port).call("PUT", BUCKET)
@@ -234,7 +219,7 @@ def soak(count: int, home: Path, options: argparse.Namespace) -> bool:
             objects = sum(pool.map(Client.verify, clients))
         retries = sum(client.connection.retries for client in clients)
         print(f"ok    {objects} objects verified after the kill; {samples[-1].operations} operations, {retries} retries after a 503")
-    except (BenchError, subprocess.CalledProcessError) as error:
+    except (AssertionError, BenchError, subprocess.CalledProcessError) as error:
         print(f"FAIL  {error}")
         for log in sorted(home.glob("*.log")):
             print(f"--- {log.name}", *log.read_text(errors="replace").splitlines()[-10:], sep="\n")
@@ -262,7 +247,6 @@ def main() -> int:
     parser.add_argument("--seconds", type=positive, default=1800, help="duration of the load; up to twice that if there are too few segments")
     parser.add_argument("--segments", type=positive, default=10_000, help="target number of segments across all nodes")
     parser.add_argument("--segment-mib", type=positive, default=1, help="store.segment-mib")
-    parser.add_argument("--port", type=positive, default=19400, help="the first port; each node uses ten")
     options = parser.parse_args()
     parent = os.environ.get("MINIKV_BENCH_DIR", tempfile.gettempdir())
     needed, free = int(options.segments * options.segment_mib * 1.6) + 2048, shutil.disk_usage(parent).free // MIB

@@ -16,11 +16,10 @@ from functools import partial
 from pathlib import Path
 
 from cluster import ACCESS, ENVIRONMENT, SECRET, Store, local_store, spawn, start_garage
-from harness import responds
+from harness import free_port, responds
 from shared import chart, launcher
 from shared.launcher import (
     RELEASE,
-    free_port,
     scratch,
     until,
 )

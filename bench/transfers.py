@@ -10,7 +10,6 @@ of a virtual machine changes from minute to minute. The AWS CLI signs its payloa
 import argparse
 import http.client
 import os
-import ssl
 import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -20,8 +19,9 @@ from functools import partial
 from pathlib import Path
 
 from drives import BINARY, BUCKET, DRIVES, Server
+from harness import free_port, responds
 from shared import launcher
-from shared.launcher import BenchError, cpu_seconds, free_port, scratch
+from shared.launcher import BenchError, cpu_seconds, scratch
 from shared.signing import signed
 from shared.soak_load import MIB
 
@@ -90,33 +90,21 @@ def create_certificate(directory: Path) -> Path:
     return directory / CERTIFICATE
 
 
-def is_healthy(port: int, path: str, certificate: Path | None) -> bool:
-    link = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
-    if certificate:
-        link = http.client.HTTPSConnection("127.0.0.1", port, timeout=5, context=ssl.create_default_context(cafile=certificate))
-    with closing(link):
-        try:
-            link.request("GET", path)
-            return link.getresponse().status == 200
-        except OSError:
-            return False
-
-
 @contextmanager
 def running(name: str, binary: str, has_tls: bool, objects: int) -> Iterator[Target]:
     with scratch() as home:
         certificate, drives = create_certificate(home) if has_tls else None, f"{home}/d{{1...{DRIVES}}}"
-        port, http_port = free_port(), free_port()
         if name == "minikv":
-            line = [*launcher.server_line(binary, port, http_port), drives]
-            line += [f"--tls-cert={certificate}", f"--tls-key={home / KEY}"] if has_tls else []
-            is_ready, settings = partial(is_healthy, http_port, "/readyz", certificate), {}
+            tls = [f"--tls-cert={certificate}", f"--tls-key={home / KEY}"] if has_tls else []
+            with launcher.minikv(binary, home, drives, *tls) as server:
+                yield Target(Server(**vars(server)), certificate, objects)
         else:
+            port = free_port()
             line = [binary, "server", "--quiet", f"--address=127.0.0.1:{port}", f"--certs-dir={home}", drives]
-            is_ready = partial(is_healthy, port, "/minio/health/cluster", certificate)
+            is_ready = partial(responds, f"{'https' if has_tls else 'http'}://127.0.0.1:{port}/minio/health/cluster")
             settings = {"MINIO_BROWSER": "off", "MINIO_STORAGE_CLASS_STANDARD": "EC:2", "HOME": str(home)}
-        with launcher.process(line, home / "log", is_ready, settings) as pid:
-            yield Target(Server(pid, port, http_port), certificate, objects)
+            with launcher.process(line, home / "log", is_ready, settings) as pid:
+                yield Target(Server(pid, port, port), certificate, objects)
 
 
 def prepare(row: Row, target: Target) -> None:

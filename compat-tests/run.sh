@@ -46,15 +46,8 @@ case ${SCHEME:-both} in
   *) echo "SCHEME must be http, https or both" >&2; exit 2 ;;
 esac
 
-scratch=$(mktemp -d "${TMPDIR:-/tmp}/minikv-compat.XXXXXX")
-server="" killer="" gateway="" proxy=""
-stop_server() {
-  if [ -n "$proxy" ]; then kill "$proxy" 2>/dev/null; wait "$proxy" 2>/dev/null; proxy=""; fi
-  if [ -n "$killer" ]; then kill "$killer" 2>/dev/null; wait "$killer" 2>/dev/null; killer=""; fi
-  if [ -n "$gateway" ]; then kill "$gateway" 2>/dev/null; wait "$gateway" 2>/dev/null; gateway=""; fi
-  if [ -n "$server" ]; then kill "$server" 2>/dev/null; wait "$server" 2>/dev/null; server=""; fi
-}
-trap 'stop_server; rm -rf "$scratch"' EXIT
+# shellcheck source=compat-tests/harness.sh
+source "$here/harness.sh"
 kept=$scratch/results.tsv
 [ $full = no ] || kept=$here/results.tsv
 export RESULTS=${MINIKV_COMPAT_RESULTS:-$kept}
@@ -70,114 +63,60 @@ export AWS_REGION=us-east-1 AWS_DEFAULT_REGION=us-east-1
 export AWS_CONFIG_FILE="$scratch/no-config" AWS_SHARED_CREDENTIALS_FILE="$scratch/no-credentials" AWS_EC2_METADATA_DISABLED=true
 unset AWS_SESSION_TOKEN AWS_PROFILE
 
-free_port() { python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'; }
-
 # The variables that make each client trust our CA. They have no effect over http.
 trust() { # CA
   export CA=$1 AWS_CA_BUNDLE=$1 CURL_CA_BUNDLE=$1 REQUESTS_CA_BUNDLE=$1 SSL_CERT_FILE=$1 NODE_EXTRA_CA_CERTS=$1 RESTIC_CACERT=$1 RCLONE_CA_CERT=$1
 }
 
+use_endpoints() { export SCHEME=$1 ENDPOINT=$1://$s3 AWS_ENDPOINT_URL=$1://$s3 HTTP_ENDPOINT=$1://$http; }
+with_root_keys() { MINIKV_ROOT_ACCESS_KEY=compat-test-key MINIKV_ROOT_SECRET_KEY=$root_secret "$@"; }
+
 start_server() { # SCHEME
-  local s3_port http_port rpc_port tls=() store="$scratch/store-$1"
-  s3_port=$(free_port) http_port=$(free_port) rpc_port=$(free_port)
-  export SCHEME=$1 ENDPOINT="$1://127.0.0.1:$s3_port"
-  export STORE=$store # contains the root credentials
-  export AWS_ENDPOINT_URL="$ENDPOINT" HTTP_ENDPOINT="$1://127.0.0.1:$http_port"
-  [ "$1" = http ] || tls=(--tls auto)
-  MINIKV_ROOT_ACCESS_KEY=compat-test-key MINIKV_ROOT_SECRET_KEY=$root_secret \
-    "$bin" server ${tls[@]+"${tls[@]}"} --data-dir "$store" --s3-addr "127.0.0.1:$s3_port" --http-addr "127.0.0.1:$http_port" --rpc-addr "127.0.0.1:$rpc_port" >"$scratch/server.log" 2>&1 &
-  server=$!
-  for _ in $(seq 100); do
-    if [ -f "$store/tls/ca.pem" ]; then trust "$store/tls/ca.pem"; fi
-    curl -sf "$1://127.0.0.1:$http_port/readyz" >/dev/null 2>&1 && return
-    kill -0 "$server" 2>/dev/null || { cat "$scratch/server.log"; echo "the server exited during startup" >&2; exit 1; }
-    sleep 0.1
-  done
-  echo "the server is not ready after 10 s" >&2
-  exit 1
+  export STORE=$scratch/store-$1 # contains the root credentials
+  local flags=(--data-dir "$STORE")
+  [ "$1" = http ] || flags+=(--tls auto)
+  with_root_keys start_minikv "$scratch/server.log" "${flags[@]}"
+  use_endpoints "$1"
+  [ "$1" = http ] || trust "$STORE/tls/ca.pem"
 }
 
 start_server_and_proxy() {
-  local port home=$scratch/proxy
   MINIKV_TRUSTED_PROXIES=127.0.0.1 MINIKV_MINIO_ADMIN=true start_server http
-  port=$(free_port)
+  local server home=$scratch/proxy
+  take_ports 1
   mkdir "$home"
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=proxy -addext subjectAltName=IP:127.0.0.1,DNS:localhost \
     -out "$home/s3.pem" -keyout "$home/s3.pem.key" 2>"$home/log"
-  python3 -m network.start_proxy "$PROXY" "$port" "${ENDPOINT#http://}" "$home" >>"$home/log" 2>&1 &
-  proxy=$!
+  spawn "$home/log" python3 -m network.start_proxy "$PROXY" "$port" "${ENDPOINT#http://}" "$home"
   trust "$home/s3.pem"
   export SCHEME=https ENDPOINT="https://127.0.0.1:$port" AWS_ENDPOINT_URL="https://127.0.0.1:$port"
-  for _ in $(seq 120); do
-    curl -sf "$ENDPOINT/_minikv/readyz" >/dev/null && return
-    kill -0 "$proxy" 2>/dev/null || break
-    sleep 0.5
-  done
-  cat "$home/log"
-  echo "$PROXY failed to start" >&2
-  exit 1
+  ready_when responds "$ENDPOINT/_minikv/readyz"
 }
 
-# Starts nodes on ports base, base + 10 and so on; each node also uses the next two ports. Sets `base`.
 start_nodes() { # COUNT
-  local store="$scratch/cluster"
-  base=$(python3 - "$1" <<'PY'
-import random, socket, sys
-def is_free(port):
-    with socket.socket() as s:
-        try:
-            s.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-        return True
-ports = [10 * node + port for node in range(int(sys.argv[1])) for port in range(3)]
-print(next(base for base in random.sample(range(20000, 30000, 30), 300) if all(is_free(base + port) for port in ports)))
-PY
-)
-  export SCHEME=http ENDPOINT="http://127.0.0.1:$base" AWS_ENDPOINT_URL="http://127.0.0.1:$base" HTTP_ENDPOINT="http://127.0.0.1:$((base + 1))"
-  export STORE=$store/node-0
-  MINIKV_ROOT_ACCESS_KEY=compat-test-key MINIKV_ROOT_SECRET_KEY=$root_secret \
-    "$bin" dev-cluster "$1" --dir "$store" --base-port "$base" --restart >"$scratch/server.log" 2>&1 &
-  server=$!
-  for _ in $(seq 900); do
-    if grep -q "nodes are serving" "$scratch/server.log"; then
-      "$bin" cluster upgrade --data-dir "$store/node-0" >/dev/null # users, policies and quotas need it
-      return
-    fi
-    kill -0 "$server" 2>/dev/null || break
-    sleep 0.1
-  done
-  tail -n 20 "$scratch/server.log" "$store"/*.log
-  echo "the cluster failed to start" >&2
-  exit 1
+  export STORE=$scratch/cluster/node-0
+  with_root_keys start_dev_cluster "$scratch/server.log" "$1" --dir "$scratch/cluster" --restart
+  use_endpoints http
+  "$bin" cluster upgrade --data-dir "$STORE" >/dev/null # users, policies and quotas need it
 }
 
 start_cluster() {
   start_nodes 3
-  kill_nodes "$scratch/cluster" "$base" &
-  killer=$!
+  kill_nodes "$scratch/cluster" "$port" &
   # curl does not retry by default, and the client tests use it for presigned URLs.
   printf 'retry = 5\nretry-all-errors\n' >"$scratch/.curlrc"
   export CURL_HOME=$scratch
 }
 
 start_five_nodes_and_gateway() {
-  local invitation s3_port http_port
   start_nodes 5
+  local invitation server
   "$bin" rebalance --yes --data-dir "$STORE" >/dev/null || exit 1
   invitation=$("$bin" cluster token --role gateway --json --data-dir "$STORE" | python3 -c 'import json, sys; print("{token}@{address}".format(**json.load(sys.stdin)))')
-  s3_port=$(free_port) http_port=$(free_port)
-  MINIKV_JOIN=$invitation "$bin" server --role gateway --s3-addr "127.0.0.1:$s3_port" --http-addr "127.0.0.1:$http_port" >"$scratch/cluster/gateway.log" 2>&1 &
-  gateway=$!
+  take_ports 2
+  MINIKV_JOIN=$invitation start_minikv "$scratch/cluster/gateway.log" --role gateway
   export NODE_ENDPOINT=$ENDPOINT
-  export ENDPOINT="http://127.0.0.1:$s3_port" AWS_ENDPOINT_URL="http://127.0.0.1:$s3_port" HTTP_ENDPOINT="http://127.0.0.1:$http_port"
-  for _ in $(seq 300); do
-    curl -sf "$HTTP_ENDPOINT/readyz" >/dev/null && return
-    sleep 0.1
-  done
-  tail -n 20 "$scratch/cluster/gateway.log"
-  echo "the gateway failed to start" >&2
-  exit 1
+  use_endpoints http
 }
 
 # From here on, the clients run as an ordinary user with the `readwrite` policy, in one of several tenants.
@@ -194,10 +133,10 @@ become_user() { # DATA-DIR
 # Kills the nodes in turn, waiting until the previous one is serving again. `dev-cluster --restart` restarts them.
 kill_nodes() { # DIR BASE
   local node=1 pid
-  while sleep 2; do
+  while sleep 2 && kill -0 $$; do
     pid=$(cat "$1/node-$node/pid")
     kill -9 "$pid" && echo "$node" >>"$scratch/killed"
-    until [ "$(cat "$1/node-$node/pid")" != "$pid" ] && curl -q -sf "http://127.0.0.1:$(($2 + 10 * node + 1))/readyz" >/dev/null; do sleep 0.2; done
+    until [ "$(cat "$1/node-$node/pid")" != "$pid" ] && responds "http://127.0.0.1:$(($2 + 10 * node + 1))/readyz"; do kill -0 $$ || return; sleep 0.2; done
     node=$((3 - node))
   done
 }
@@ -263,7 +202,7 @@ for scheme in "${schemes[@]}"; do
   if [ $five = yes ] && grep "background job is failing" "$scratch"/cluster/*.log; then
     printf 'server\t%s\tno background job fails\tFAIL\t\n' "$SCHEME" >>"$RESULTS"
   fi
-  stop_server
+  stop_jobs
 done
 
 passed=$(awk -F'\t' '$4 == "ok"' "$RESULTS" | wc -l)

@@ -15,7 +15,7 @@ from distance.client import ACCESS, SECRET, Client
 from distance.disk import Disk
 from distance.lab import Lab
 from distance.network import Host
-from harness import responds, until
+from harness import Process, responds, until
 
 from . import garage
 
@@ -41,10 +41,9 @@ class Minikv(Store):
 
 class Peer(Store):
     def spawn(self, host: Host, *arguments: str, **variables: str) -> None:
-        with host.entered(), (self.lab.home / f"node-{host.number + 1}.log").open("ab") as log:
-            process = subprocess.Popen([self.binary, *arguments], env=self.lab.environment | variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.lab.cleanup.callback(process.wait)
-        self.lab.cleanup.callback(process.kill)
+        with host.entered():
+            log = self.lab.home / f"node-{host.number + 1}.log"
+            self.lab.cleanup.enter_context(Process([self.binary, *arguments], log, self.lab.environment | variables))
 
     def wait_until_healthy(self, hosts: Sequence[Host], port: int, path: str) -> None:
         for host in hosts:

@@ -3,26 +3,14 @@
 #
 # Always true: when the script exits, its background jobs are stopped and its directory, `dir`, is removed.
 #
-# Elsewhere: starting servers (launcher.py, through shell.py).
+# Elsewhere: starting servers (compat-tests/harness.sh).
 
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 bin=${MINIKV_BINARY:-$target/release/minikv} load=$target/release/s3load
-dir=$(mktemp -d "${MINIKV_BENCH_DIR:-/tmp}/minikv-bench.XXXXXX")
+TMPDIR=${MINIKV_BENCH_DIR:-/tmp} source compat-tests/harness.sh
+dir=$scratch
 export MINIKV_ROOT_ACCESS_KEY=bench-access-key MINIKV_ROOT_SECRET_KEY=bench-secret-key-for-one-run
-# A command that the server runs under.
-wrapper=()
-
-clean_up() {
-  local job
-  for job in $(jobs -p); do kill "$job" 2>/dev/null || true; done
-  wait
-  rm -rf "$dir"
-}
-trap clean_up EXIT
-
-use_port() { port=$1 s3=127.0.0.1:$1 http=127.0.0.1:$(($1 + 1)) rpc=127.0.0.1:$(($1 + 2)); }
-use_port "${MINIKV_BENCH_PORT:-19020}"
 
 require() {
   local program
@@ -31,23 +19,21 @@ require() {
   done
 }
 
-launch() { # KIND FLAG...
-  require "$bin" "$load"
-  [ -p "$dir/launched" ] || mkfifo "$dir/launched"
-  PYTHONPATH=bench:compat-tests python3 -B -m shared.shell "$1" "$bin" "$dir" "$port" "${wrapper[@]}" -- "${@:2}" 3>"$dir/launched" >&2 &
-  launcher=$!
-  read -r server launched_ns <"$dir/launched" || exit
-}
-spawn_server() { launch starting-node "$@"; } # FLAG...: does not wait
+spawn_server() { launch_minikv "$dir/log" --quiet --data-dir "$dir/store" "$@"; } # FLAG...: does not wait
+resume_server() { require "$bin" "$load"; start_minikv "$dir/log" --quiet --data-dir "$dir/store" "$@"; } # FLAG...
 # shellcheck disable=SC2120
-start_server() { rm -rf "$dir/store"; launch node "$@"; } # FLAG...: with an empty store
-start_cluster() { launch cluster; } # Three nodes, whose ports are ten apart.
-stop_server() { kill "$server"; wait "$launcher"; }
-kill_server() { kill -9 "$server"; wait "$launcher"; }
+start_server() { rm -rf "$dir/store"; resume_server "$@"; } # FLAG...: with an empty store
+start_cluster() {
+  require "$bin" "$load"
+  start_dev_cluster "$dir/cluster.log" 3 --dir "$dir/cluster"
+  server=$(cat "$dir/cluster/node-0/pid")
+}
 
 # Kills and starts the server. Appends to `restarts` the ms until it responds to a HEAD, and its CPU time in parentheses.
 time_restart() { # KEY FLAG...
+  local launched_ns
   kill_server
+  launched_ns=$(date +%s%N)
   spawn_server "${@:2}"
   until signed -I "http://$s3/bench/$1"; do kill -0 "$server" || exit; done
   restarts+=("$((($(date +%s%N) - launched_ns) / 1000000)) ($(($(ticks) * 10)))")

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Self
 
-from harness import free_ports, poll, until
+from harness import poll, until
 
 from .cgroup import MemoryCgroup
 from .client import ACCESS, SECRET
@@ -42,8 +42,8 @@ def isolate() -> None:
 
 
 class Lab:
-    def __init__(self, binary: str, patience: float = 1, port_block: int | None = None) -> None:
-        self.binary, self.patience, self.ports = binary, patience, free_ports(block=port_block)
+    def __init__(self, binary: str, patience: float = 1) -> None:
+        self.binary, self.patience = binary, patience
         self.home = Path(tempfile.mkdtemp(prefix="minikv-accidents.")).resolve()
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(self.home), "MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET}
         self.nodes: list[Node] = []
@@ -110,7 +110,7 @@ class Lab:
         return disk
 
     def node(self) -> Node:
-        self.nodes.append(Node(self.binary, self.home, f"node-{len(self.nodes) + 1}", self.ports, self.environment))
+        self.nodes.append(Node(self.binary, self.home, f"node-{len(self.nodes) + 1}", self.environment))
         if self.memory_mib:
             self.confine(self.nodes[-1])
         return self.nodes[-1]

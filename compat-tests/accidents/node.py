@@ -24,9 +24,9 @@ CLOCK_DELAY = 3
 
 
 class Node(Server):
-    def __init__(self, binary: str, home: Path, name: str, ports: Iterator[int], environment: dict[str, str]) -> None:
-        self.binary, self.root, self.clock_file = binary, home / name, home / f"{name}.clock"
-        super().__init__(home, name, ports, environment | {"FAKETIME_TIMESTAMP_FILE": str(self.clock_file)})
+    def __init__(self, binary: str, home: Path, name: str, environment: dict[str, str]) -> None:
+        self.root, self.clock_file = home / name, home / f"{name}.clock"
+        super().__init__(binary, home, name, environment | {"FAKETIME_TIMESTAMP_FILE": str(self.clock_file)})
         self.options: list[str] = []
         self.drives: list[Disk] = []
         self.data_disk: Disk | None = None
@@ -47,16 +47,8 @@ class Node(Server):
         return ["--data-dir", str(self.data_disk.path / "data"), *drives] if self.data_disk else paths
 
     def launch(self, *arguments: str, wrapper: Sequence[str] = ()) -> None:
-        assert not self.is_running(), f"{self} is already running"
         wrapper = [*self.cgroup.wrapper, *wrapper] if self.cgroup else wrapper
-        self.spawn(self.binary, *self.options, *self.storage_options(), *arguments, wrapper=wrapper)
-
-    def start(self, *arguments: str) -> None:
-        self.launch(*arguments)
-        self.wait_until_ready()
-
-    def wait_until_ready(self, seconds: float = 300) -> None:
-        until(f"{self} is ready", self.is_ready, seconds)
+        super().launch(*self.options, *self.storage_options(), *arguments, wrapper=wrapper)
 
     def becomes_ready(self, seconds: float) -> bool:
         """For a start that may be rejected."""
@@ -71,7 +63,7 @@ class Node(Server):
                 Path(f"/dev/shm/{name}_{self.process.pid}").unlink(missing_ok=True)
 
     def end(self, crash: bool) -> None:
-        assert self.is_running(), f"{self} has exited: {self.log.read_text()[-500:]}"
+        self.running_process()
         if crash:
             self.kill()
         else:

@@ -55,7 +55,7 @@ def main() -> int:
         importlib.import_module(f"accidents.test_{topic}")
     if options.child is not None:
         isolate()
-        return run_here(CASES[options.child], lambda: Lab(options.binary, options.patience, port_block=options.child))
+        return run_here(CASES[options.child], lambda: Lab(options.binary, options.patience))
     cases = [case for case in CASES if options.full or not case.variant]
     # Tests of overload saturate the machine, which would fail the time limits of others.
     return run_selected("accidents.run", cases, parser, options, alone=("overload:",))

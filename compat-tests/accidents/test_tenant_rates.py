@@ -14,6 +14,8 @@ from contextlib import closing
 from threading import Thread
 from xml.etree import ElementTree
 
+from harness import free_port
+
 from .cases import case
 from .client import Response, send, sign
 from .disk import MIB
@@ -28,7 +30,7 @@ Request = tuple[str, str, str, bytes, dict[str, str]]
 
 def start(lab: Lab, drives: int = 0) -> Node:
     node = lab.member(drives)
-    node.options += ["--website-addr", f"127.0.0.1:{next(lab.ports)}"]
+    node.options += ["--website-addr", f"127.0.0.1:{free_port()}"]
     form_store(node)
     add_quiet_tenant(node)
     statement = {"Effect": "Allow", "Principal": "*", "Action": ["s3:GetObject", "s3:PutObject"], "Resource": "arn:aws:s3:::quiet/*"}

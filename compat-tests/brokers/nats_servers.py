@@ -12,7 +12,9 @@ from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from .broker import HOST, LOGIN, MAX_MESSAGE_BYTES, PASSWORD, PORTS, USER, Broker, Case, Daemon, Message
+from harness import Process, free_port
+
+from .broker import HOST, LOGIN, MAX_MESSAGE_BYTES, PASSWORD, USER, Broker, Case, Message
 
 ACCOUNT_KEY, OPERATOR_KEY, SEED, USER_KEY = 0, 14 << 3, 18 << 3, 20 << 3
 
@@ -43,7 +45,7 @@ class Nats(Broker):
         {{ user: writer, password: "{PASSWORD}", permissions: {{ publish: events, subscribe: {{ deny: ">" }} }} }}
         {{ user: reader, password: "{PASSWORD}", permissions: {{ publish: {{ deny: ">" }} }} }} ] }}"""
 
-    def serve(self, port: int, settings: str) -> Daemon:
+    def serve(self, port: int, settings: str) -> Process:
         return self.spawn(["nats-server", "-a", HOST, "-p", str(port), "-c", self.write(f"{port}.conf", settings)], port)
 
     def start(self) -> None:
@@ -93,7 +95,7 @@ class Nats(Broker):
             ("nkey-seed", user.seed, f"authorization {{ users: [{{ nkey: {user.public} }}] }}"),
             ("credentials", credentials, accounts),
         ):
-            self.serve(port := next(PORTS), settings)
+            self.serve(port := free_port(), settings)
             yield f"nats://{HOST}:{port}", {"subject": "events"}, "auth"
             yield f"nats://{HOST}:{port}", {"subject": "events", option: value}, None
 

@@ -20,10 +20,10 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from harness import Server, poll, responds, until
+from harness import Server, free_port, poll, responds, until
 from migration.object_history import history
 
-from .broker import HOST, PORTS, Broker, Message, make_certificates
+from .broker import HOST, Broker, Message, make_certificates
 from .nats_servers import JetStream, Nats
 from .objects import BUCKETS, events, record_of
 from .servers import Kafka, Mosquitto, RabbitMq, Redis, RedisHash
@@ -55,19 +55,18 @@ class Deployment:
         self.variables |= {"AWS_ACCESS_KEY_ID": ROOT, "AWS_SECRET_ACCESS_KEY": SECRET, "HOME": str(broker.home), "PATH": os.environ["PATH"]}
 
     def minikv(self, name: str, *arguments: str) -> Server:
-        server = Server(self.broker.home, name, PORTS, self.variables)
+        server = Server(self.binary, self.broker.home, name, self.variables)
         self.cleanup.callback(server.kill)
         member = ["--advertise-addr", server.rpc] if name.startswith("node") else []
-        server.spawn(self.binary, *arguments, *member, *([] if "gateway" in arguments else ["--data-dir", name]))
-        until(f"{name} is ready", server.is_ready)
+        server.start(*arguments, *member, *([] if "gateway" in arguments else ["--data-dir", name]))
         return server
 
     def minio(self, directory: str) -> tuple[str, Callable[[], None]]:
         """Its address, and a function that stops it."""
-        port = next(PORTS)
+        port = free_port()
         address = f"{HOST}:{port}"
         daemon = self.broker.spawn(["minio", "server", directory, "--address", address], port, self.variables | {"MINIO_BROWSER": "off"})
-        until("MinIO is ready", lambda: responds(f"http://{address}/minio/health/cluster"))
+        daemon.ready_when(lambda: responds(f"http://{address}/minio/health/cluster"))
         return address, daemon.close
 
     def mc(self, address: str, line: str) -> None:
@@ -165,7 +164,7 @@ def replacement(deployment: Deployment) -> str:
 
 def objects(deployment: Deployment) -> str:
     """Consumers and listeners get MinIO's events for every kind of object."""
-    broker, port = deployment.broker, next(PORTS)
+    broker, port = deployment.broker, free_port()
     deployment.variables["MINIO_KMS_SECRET_KEY"] = "main:" + base64.b64encode(os.urandom(32)).decode()
     # With a queue, MinIO delays each event by seconds.
     del deployment.variables[f"MINIO_NOTIFY_{broker.kind.upper()}_QUEUE_DIR_PRIMARY"]

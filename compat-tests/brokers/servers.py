@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from importlib import import_module
 from typing import Any
 
-from harness import until
+from harness import free_port, until
 
-from .broker import HOST, LOGIN, MAX_MESSAGE_BYTES, PASSWORD, PORTS, USER, Broker, Case, Message
+from .broker import HOST, LOGIN, MAX_MESSAGE_BYTES, PASSWORD, USER, Broker, Case, Message
 
 # Imported by name, so that the type check does not need them.
 kafka, mqtt, pika, redis = map(import_module, ("kafka", "paho.mqtt.client", "pika", "redis"))
@@ -21,7 +21,7 @@ class Kafka(Broker):
     consumer: Any = None
 
     def configure(self) -> None:
-        self.open_port, controller = next(PORTS), next(PORTS)
+        self.open_port, controller = free_port(), free_port()
         listeners = f"PLAINTEXT://{HOST}:{self.open_port},SASL_PLAINTEXT://{self.address},SASL_SSL://{HOST}:{self.tls_port}"
         self.write("server.pem", (self.home / "server.key").read_text() + (self.home / "server.crt").read_text())
         self.write("jaas.conf", f"""KafkaServer {{
@@ -81,14 +81,14 @@ class Kafka(Broker):
     def cases(self) -> Iterator[Case]:
         yield from super().cases()
         yield self.url, self.options() | {"sasl": "scram-sha-256"}, None
-        yield f"kafka://{HOST}:{next(PORTS)},{HOST}:{self.open_port}", {"topic": "created-on-first-use"}, None
+        yield f"kafka://{HOST}:{free_port()},{HOST}:{self.open_port}", {"topic": "created-on-first-use"}, None
 
 
 class RabbitMq(Broker):
     kind, tls_scheme = "amqp", "amqps"
 
     def start(self) -> None:
-        mapper = next(PORTS)
+        mapper = free_port()
         self.spawn(["epmd", "-address", HOST, "-port", str(mapper)], mapper)
         settings = f"""listeners.tcp.1 = {self.address}
             listeners.ssl.1 = {HOST}:{self.tls_port}
@@ -107,7 +107,7 @@ class RabbitMq(Broker):
             "ERL_EPMD_ADDRESS": HOST,
             "ERL_EPMD_PORT": str(mapper),
             "RABBITMQ_CONFIG_FILE": self.write("rabbitmq.conf", settings),
-            "RABBITMQ_DIST_PORT": str(next(PORTS)),
+            "RABBITMQ_DIST_PORT": str(free_port()),
             "RABBITMQ_ENABLED_PLUGINS_FILE": self.write("plugins", "[rabbitmq_auth_mechanism_ssl]."),
             "RABBITMQ_LOG_BASE": str(self.home),
             "RABBITMQ_MNESIA_BASE": f"{self.home}/rabbitmq",

@@ -3,10 +3,9 @@
 import datetime, json, os, shlex, signal, subprocess as sp, sys, tempfile, time
 from pathlib import Path
 
-from harness import Server, free_ports, until
+from harness import Server, until
 
 BINARY, CASES, SERVERS = os.path.abspath(sys.argv[1]), [], []
-PORTS = free_ports()
 ENV = {"PATH": os.environ["PATH"]}
 OTHER = "--data-dir other"  # Without it, commands find the server in ./minikv-data.
 case = CASES.append
@@ -31,10 +30,9 @@ def must(line, env=None):
 
 
 def serve(directory):
-    server = Server(Path.cwd(), directory, PORTS, ENV)
+    server = Server(BINARY, Path.cwd(), directory, ENV)
     SERVERS.append(server)
-    server.spawn(BINARY, "--data-dir", directory)
-    until(f"{directory} is ready", lambda: "ready in" in server.log.read_text(), 60, 0.005)
+    server.start("--data-dir", directory)
     return f"http://{server.s3}", f"http://{server.http}"
 
 

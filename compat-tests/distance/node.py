@@ -6,35 +6,34 @@ Elsewhere: the process and the command line (`harness`), creating and cleaning u
 import json
 import re
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from harness import Server, until
+from harness import Server
 
 from .client import Client
 from .network import Host
 
-PORTS = S3_PORT, HTTP_PORT, RPC_PORT = 9000, 9001, 9002
+S3_PORT, HTTP_PORT, RPC_PORT = 9000, 9001, 9002
 
 
 class Node(Server):
     def __init__(self, binary: str, home: Path, host: Host, environment: dict[str, str], options: list[str]) -> None:
         # Nodes join in the order of their hosts.
         self.id = host.number + 1
-        super().__init__(home, f"node-{self.id}", iter(PORTS), environment)
-        self.binary, self.host, self.options = binary, host, options
-        self.s3, self.http, self.rpc = (f"{host.address}:{port}" for port in PORTS)
+        super().__init__(binary, home, f"node-{self.id}", environment, S3_PORT, host.address)
+        self.host, self.options = host, options
         self.client, self.admin = Client(host, self.s3), Client(host, self.http, "minikv")
 
-    def launch(self) -> None:
+    def launch(self, *arguments: str, wrapper: Sequence[str] = ()) -> None:
         self.client.disconnect()
         self.admin.disconnect()
         with self.host.entered():
-            self.spawn(self.binary, *self.options)
+            super().launch(*self.options, *arguments, wrapper=wrapper)
 
-    def start(self) -> None:
-        self.launch()
-        until(f"{self.name} is ready", self.is_ready, 90, interval=0.1)
+    def wait_until_ready(self, seconds: float = 90, interval: float = 0.1) -> None:
+        super().wait_until_ready(seconds, interval)
 
     def is_ready(self) -> bool:
         with self.host.entered():

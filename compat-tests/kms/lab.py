@@ -15,7 +15,7 @@ from botocore.config import Config  # type: ignore[import-untyped]
 from botocore.exceptions import ClientError  # type: ignore[import-untyped]
 from botocore.session import Session  # type: ignore[import-untyped]
 
-from harness import Server, free_ports, until
+from harness import Server, free_port, until
 from kms.vault import Vault
 
 ROOT = ("root", "k7Qw2-secret-for-one-run")
@@ -25,9 +25,9 @@ SESSION = Session()
 
 class Lab:
     def __init__(self, stack: ExitStack, binary: Path) -> None:
-        self.stack, self.binary, self.ports = stack, str(binary), free_ports()
+        self.stack, self.binary = stack, str(binary)
         self.home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self.vault = Vault(stack, self.home, next(self.ports))
+        self.vault = Vault(stack, self.home, free_port())
         self.environment = {
             "PATH": f"{binary.parent}:{os.environ['PATH']}",
             "MINIKV_ROOT_ACCESS_KEY": ROOT[0],
@@ -61,15 +61,14 @@ class Lab:
 
 class Store(Server):
     def __init__(self, lab: Lab, name: str, *arguments: str) -> None:
-        super().__init__(lab.home, name, lab.ports, lab.environment)
+        super().__init__(lab.binary, lab.home, name, lab.environment)
         self.lab, self.arguments = lab, list(arguments or ("--data-dir", name))
         lab.stack.callback(self.kill)
 
     def restart(self, variables: dict[str, str]) -> "Store":
         self.kill()
         self.environment = self.lab.environment | variables
-        self.spawn(self.lab.binary, *self.arguments)
-        until(f"{self.name} is ready", self.is_ready)
+        self.start(*self.arguments)
         return self
 
     def shell(self, script: str) -> str:

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from harness import until
+from harness import Process
 from manual.examples import CERTIFICATE
 from manual.shell import block
 
@@ -41,18 +41,15 @@ class Vault:
 
     def start(self) -> None:
         path = self.home / "vault.log"
-        with path.open("wb") as log:
-            self.process = subprocess.Popen(["vault", "server", "-config", "vault.json"], cwd=self.home, env=self.environment, stdout=log, stderr=log)
-        self.stack.callback(self.kill)
-        until("Vault listens", lambda: self.process.poll() is not None or "server started" in path.read_text())
-        assert self.process.poll() is None, path.read_text()
+        path.unlink(missing_ok=True)
+        self.process = self.stack.enter_context(Process(["vault", "server", "-config", "vault.json"], path, self.environment, self.home))
+        self.process.ready_when(lambda: "server started" in path.read_text())
 
     def unseal(self) -> None:
         self.shell(f"vault operator unseal {self.unseal_key}")
 
     def kill(self) -> None:
         self.process.kill()
-        self.process.wait()
 
     def with_approle(self, options: str = "") -> dict[str, str]:
         role = "auth/approle/role/minikv"

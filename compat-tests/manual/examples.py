@@ -24,7 +24,7 @@ from typing import Literal
 from unittest import SkipTest
 
 from harness import until
-from manual.shell import DOCS, PORTS, RAN, TIMEOUT, Machine, block, blocks, machines
+from manual.shell import DOCS, RAN, TIMEOUT, Machine, block, blocks, machines
 
 README = "../README.md"
 # These tests run every shell block of their page.
@@ -384,11 +384,11 @@ SCENARIOS: list[Callable[..., None]] = [
 ]
 
 
-def run(binary: Path, scenario: Callable[..., None], first_port: int) -> Literal["passed", "failed", "skipped"]:
+def run(binary: Path, scenario: Callable[..., None]) -> Literal["passed", "failed", "skipped"]:
     began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="minikv-manual.") as sandbox, ExitStack() as stack:
         try:
-            scenario(*machines(stack, Path(sandbox), binary, first_port))
+            scenario(*machines(stack, Path(sandbox), binary))
         except SkipTest as reason:
             print(f"skipped: {scenario.__name__}: {reason}")
             return "skipped"
@@ -408,9 +408,9 @@ def main() -> None:
     options = parser.parse_args()
     attempt = partial(run, options.binary.resolve(strict=True))
     with ThreadPoolExecutor(3) as pool:
-        results = list(pool.map(attempt, (scenario for scenario in SCENARIOS if options.only in scenario.__name__), PORTS))
+        results = list(pool.map(attempt, (scenario for scenario in SCENARIOS if options.only in scenario.__name__)))
     if not options.only:
-        results.append(attempt(every_block_is_run_or_excluded, next(PORTS)))
+        results.append(attempt(every_block_is_run_or_excluded))
     passed, failed = results.count("passed"), results.count("failed")
     print(f"{passed} passed, {failed} failed")
     sys.exit(1 if failed or not passed else 0)

@@ -12,14 +12,13 @@ import re
 import subprocess
 import sys
 import textwrap
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
-from harness import free_ports, until
+from harness import Process, free_port, until
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 MACHINES, PORTS_PER_MACHINE = 4, 10
-PORTS = free_ports(MACHINES * PORTS_PER_MACHINE)
 TIMEOUT = 60
 SHELL = "sh|bash|shell|console|"
 # The blocks that have run, each with its page.
@@ -43,7 +42,7 @@ class Machine:
     def __init__(self, stack: ExitStack, sandbox: Path, first_port: int, number: int) -> None:
         self.first_port, self.number, self.stack = first_port, number, stack
         self.home = sandbox / str(number)
-        self.processes: list[subprocess.Popen[bytes]] = []
+        self.processes: list[Process] = []
         # Placeholders that a reader fills in.
         self.values: dict[str, str] = {}
         self.variables = {
@@ -103,7 +102,8 @@ class Machine:
 
     def wait_for(self, command: str) -> None:
         def succeeds() -> bool:
-            assert all(process.poll() is None for process in self.processes), "a server has exited"
+            for process in self.processes:
+                process.assert_running()
             return self.attempt(command).returncode == 0
 
         until(f"this succeeds: {command}", succeeds, TIMEOUT)
@@ -112,9 +112,7 @@ class Machine:
         """Runs a command in another terminal."""
         defaults = {f"MINIKV_{name}_ADDR": self.address(offset) for offset, name in enumerate(["S3", "HTTP", "RPC"])}
         command = self.localize(command).replace("dev-cluster", f"dev-cluster --base-port {self.port(0)}")
-        with (self.home / "server.log").open("ab") as log:
-            line = ["bash", "-c", f"exec env {command}"]
-            self.processes.append(subprocess.Popen(line, cwd=self.home, env=defaults | self.variables, stdout=log, stderr=log))
+        self.processes.append(Process(["bash", "-c", f"exec env {command}"], self.home / "server.log", defaults | self.variables, self.home, grace=TIMEOUT))
         if wait:
             self.wait_for("curl -sf http://localhost:9001/readyz || curl -sfk https://localhost:9001/readyz")
         if "dev-cluster" in command:
@@ -122,16 +120,11 @@ class Machine:
 
     def stop(self) -> None:
         while self.processes:
-            process = self.processes.pop()
-            # dev-cluster stops its nodes only on a clean shutdown.
-            process.terminate()
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(TIMEOUT)
-            process.kill()
-            process.wait()
+            self.processes.pop().close()
 
 
-def machines(stack: ExitStack, sandbox: Path, binary: Path, first_port: int) -> list[Machine]:
+def machines(stack: ExitStack, sandbox: Path, binary: Path) -> list[Machine]:
+    first_port = free_port(MACHINES * PORTS_PER_MACHINE)
     (sandbox / "bin").mkdir()
     (sandbox / "bin/minikv").symlink_to(binary)
     return [Machine(stack, sandbox, first_port, number + 1) for number in range(MACHINES)]

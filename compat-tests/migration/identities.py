@@ -8,7 +8,6 @@ Requires boto3, and minio, mc and openssl in PATH. If MINIKV_IMAGE names an imag
 import base64
 import json
 import os
-import socket
 import subprocess
 import sys
 import tempfile
@@ -25,7 +24,7 @@ from xml.etree import ElementTree
 import boto3
 from botocore.exceptions import ClientError
 
-from harness import responds, until
+from harness import Process, free_port, responds
 
 ROOT = ("root-user", "root-password-4711")
 IMAGE = os.environ.get("MINIKV_IMAGE")
@@ -80,12 +79,9 @@ def start_issuer():
 
 
 def start(stack, command, variables):
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        address = f"127.0.0.1:{probe.getsockname()[1]}"
-    server = stack.enter_context(subprocess.Popen([*command, "--quiet", "--address", address], env={**os.environ, **variables}))
-    stack.callback(server.kill)
-    until(f"{command} is ready", lambda: responds(f"http://{address}/minio/health/cluster"), 60, 0.1)
+    address = f"127.0.0.1:{free_port()}"
+    server = stack.enter_context(Process([*command, "--quiet", "--address", address], Path(f"{address}.log"), os.environ | variables))
+    server.ready_when(lambda: responds(f"http://{address}/minio/health/cluster"))
     return f"http://{address}"
 
 

@@ -7,8 +7,6 @@ SERVER is the minikv or minio binary. Requires minio-py, boto3, mc and slapd.
 
 import io
 import json
-import socket
-import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -16,6 +14,7 @@ from minio import Minio, MinioAdmin
 from minio.credentials import LdapIdentityProvider, StaticProvider
 from minio.error import MinioAdminException, S3Error
 
+from harness import Process, free_port, is_listening
 from migration.identities import ROOT, check, in_empty_home, mc, run, start
 
 VARIABLES = {"MINIO_ROOT_USER": ROOT[0], "MINIO_ROOT_PASSWORD": ROOT[1], "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
@@ -147,9 +146,8 @@ def removal(admin):
 
 
 def start_directory(stack):
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        address = f"127.0.0.1:{probe.getsockname()[1]}"
+    port = free_port()
+    address = f"127.0.0.1:{port}"
     Path("slapd.conf").write_text("include /etc/ldap/schema/core.schema\nmodulepath /usr/lib/ldap\nmoduleload back_mdb\ndatabase mdb\nsuffix o=x\ndirectory .\n")
     entries = [
         "o=x\nobjectClass: organization",
@@ -158,9 +156,8 @@ def start_directory(stack):
         "cn=staff,ou=groups,o=x\nobjectClass: groupOfNames\nmember: cn=dan,ou=people,o=x",
     ]
     run("/usr/sbin/slapadd", "-f", "slapd.conf", data="".join(f"dn: {entry}\n\n" for entry in entries).encode())
-    slapd = stack.enter_context(subprocess.Popen(["/usr/sbin/slapd", "-d", "none", "-f", "slapd.conf", "-h", f"ldap://{address}"], stderr=subprocess.PIPE))
-    stack.callback(slapd.kill)
-    assert any(b"slapd starting" in line for line in slapd.stderr)
+    slapd = stack.enter_context(Process(["/usr/sbin/slapd", "-d", "none", "-f", "slapd.conf", "-h", f"ldap://{address}"], Path("slapd.log"), {}))
+    slapd.ready_when(lambda: is_listening(port))
     settings = {
         "SERVER_ADDR": address, "SERVER_INSECURE": "on", "LOOKUP_BIND_DN": "cn=dan,ou=people,o=x", "LOOKUP_BIND_PASSWORD": SECRET,
         "USER_DN_SEARCH_BASE_DN": "ou=people,o=x", "USER_DN_SEARCH_FILTER": "(cn=%s)",

@@ -19,12 +19,11 @@ from typing import Any
 
 import boto3  # type: ignore[import-untyped]
 
-from harness import Server, free_ports, running_minio, until
+from harness import Process, Server, free_port, start_minio, until
 
 KEY, SECRET = "root-user", "root-password-4711"
 BUCKETS = ["versions", "suspended", "plain", "locked"]
 ENCRYPTIONS = {"clear": {}, "sse-s3": {"ServerSideEncryption": "AES256"}, "sse-kms": {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "main"}}
-PORTS = free_ports()
 
 
 def client(address: str) -> Any:
@@ -61,7 +60,7 @@ def tagging(value: str) -> dict[str, Any]:
 
 class Migration:
     def __init__(self, stack: ExitStack, binary: str, home: Path, is_cluster: bool) -> None:
-        self.stack, self.binary, self.home, self.source = stack, binary, home, f"127.0.0.1:{next(PORTS)}"
+        self.stack, self.binary, self.home, self.source = stack, binary, home, f"127.0.0.1:{free_port()}"
         self.minio = self.start_minio("minio", self.source)
         self.node = self.server = self.start("first", "--data-dir", "first", is_founder=is_cluster)
         if is_cluster:
@@ -70,20 +69,19 @@ class Migration:
             self.server = self.start("gateway", "--role", "gateway", self.join("--role", "gateway"))
         self.old, self.new = client(self.source), client(self.server.s3)
 
-    def start_minio(self, name: str, address: str) -> subprocess.Popen[bytes]:
+    def start_minio(self, name: str, address: str) -> Process:
         variables = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET}
         variables["MINIO_KMS_SECRET_KEY"] = "main:" + base64.b64encode(os.urandom(32)).decode()
-        return self.stack.enter_context(running_minio(self.home / name, address, os.environ | variables))
+        return self.stack.enter_context(start_minio(self.home / name, address, os.environ | variables))
 
     def join(self, *arguments: str) -> str:
         token = self.node.command("cluster", "token", *arguments)
         return f"--join={token['token']}@{token['address']}"
 
     def start(self, name: str, *arguments: str, is_founder: bool = False) -> Server:
-        server = Server(self.home, name, PORTS, dict(os.environ))
+        server = Server(self.binary, self.home, name, dict(os.environ))
         self.stack.callback(server.kill)
-        server.spawn(self.binary, *arguments, *(["--advertise-addr", server.rpc] if is_founder else []))
-        until(f"{name} is ready", server.is_ready)
+        server.start(*arguments, *(["--advertise-addr", server.rpc] if is_founder else []))
         server.environment["MINIKV_ENDPOINT"] = f"http://{server.s3}"
         return server
 

@@ -27,7 +27,7 @@ import boto3  # type: ignore[import-untyped]
 from botocore.config import Config  # type: ignore[import-untyped]
 from botocore.exceptions import BotoCoreError, ClientError  # type: ignore[import-untyped]
 
-from harness import Server, free_ports, until
+from harness import Process, Server, free_port, until
 
 HOST, MIB = "127.0.0.1", 1 << 20
 # In the only format that Garage accepts.
@@ -80,7 +80,7 @@ class Lab:
     """Starts each store when a test first needs it."""
 
     def __init__(self, binary: str, home: Path, cleanup: ExitStack) -> None:
-        self.binary, self.home, self.cleanup, self.ports = binary, home, cleanup, free_ports()
+        self.binary, self.home, self.cleanup = binary, home, cleanup
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(home), "TMPDIR": str(home), "MINIKV_OUTBOUND_ATTEMPTS": "3"}
         self.environment |= {f"MINIKV_{side}_{name}_KEY": value for side in ("ROOT", "FROM") for name, value in (("ACCESS", USER), ("SECRET", SECRET))}
         self.server = self.start_minikv("new")
@@ -88,24 +88,20 @@ class Lab:
         (home / "secret").write_text(SECRET)
 
     def start_minikv(self, name: str) -> Server:
-        server = Server(self.home, name, self.ports, self.environment | {"MINIKV_DATA_DIR": str(self.home / name)})
-        server.spawn(self.binary)
+        server = Server(self.binary, self.home, name, self.environment | {"MINIKV_DATA_DIR": str(self.home / name)})
         self.cleanup.callback(server.kill)
-        until("minikv is ready", server.is_ready)
+        server.start()
         return server
 
-    def spawn(self, line: str) -> None:
+    def spawn(self, line: str) -> Process:
         program = line.split()[0]
         if not shutil.which(program):
             raise Skipped(f"{program} is not installed")
-        with (self.home / f"{program}.log").open("ab") as log:
-            process = subprocess.Popen(line.split(), cwd=self.home, env=self.environment, stdout=log, stderr=log)
-        self.cleanup.callback(process.wait)
-        self.cleanup.callback(process.kill)
+        return self.cleanup.enter_context(Process(line.split(), self.home / f"{program}.log", self.environment, self.home))
 
     @cached_property
     def garage(self) -> Store:
-        store, rpc = Store(f"{HOST}:{next(self.ports)}", "garage"), f"{HOST}:{next(self.ports)}"
+        store, rpc = Store(f"{HOST}:{free_port()}", "garage"), f"{HOST}:{free_port()}"
         (self.home / "garage.toml").write_text(
             f'metadata_dir = "garage/meta"\ndata_dir = "garage/data"\nreplication_factor = 1\nrpc_bind_addr = "{rpc}"\nrpc_public_addr = "{rpc}"\n'
             f'rpc_secret = "{"56" * 32}"\n[s3_api]\ns3_region = "garage"\napi_bind_addr = "{store.address}"\n'
@@ -114,8 +110,7 @@ class Lab:
         def run(line: str, check: bool = True) -> subprocess.CompletedProcess[str]:
             return subprocess.run(f"garage -c garage.toml {line}".split(), cwd=self.home, env=self.environment, capture_output=True, text=True, check=check)
 
-        self.spawn("garage -c garage.toml server")
-        until("Garage is ready", lambda: run("status", check=False).returncode == 0)
+        self.spawn("garage -c garage.toml server").ready_when(lambda: run("status", check=False).returncode == 0)
         run(f"layout assign -z one -c 1G {run('node id -q').stdout.split('@')[0]}")
         for line in ("layout apply --version 1", f"key import --yes {USER} {SECRET}", f"key allow --create-bucket {USER}"):
             run(line)
@@ -126,14 +121,14 @@ class Lab:
         identity = {"name": "root", "credentials": [{"accessKey": USER, "secretKey": SECRET}], "actions": ["Admin", "Read", "List", "Tagging", "Write"]}
         (self.home / "weed.json").write_text(json.dumps({"identities": [identity]}))
         (self.home / "weed").mkdir(exist_ok=True)
-        port = next(self.ports)
-        ports = " ".join(f"-{part}.port={next(self.ports)} -{part}.port.grpc={next(self.ports)}" for part in ("master", "volume", "filer"))
-        self.spawn(
+        port = free_port()
+        ports = " ".join(f"-{part}.port={free_port()} -{part}.port.grpc={free_port()}" for part in ("master", "volume", "filer"))
+        process = self.spawn(
             f"weed -logtostderr server -dir=weed -ip={HOST} -ip.bind={HOST} {ports} -master.telemetry=false -master.volumeSizeLimitMB=128 -volume.max=100 "
-            f"-s3 -s3.port={port} -s3.port.grpc={next(self.ports)} -s3.port.iceberg=0 -s3.config=weed.json -filer.localSocket=filer.sock -s3.localSocket=s3.sock"
+            f"-s3 -s3.port={port} -s3.port.grpc={free_port()} -s3.port.iceberg=0 -s3.config=weed.json -filer.localSocket=filer.sock -s3.localSocket=s3.sock"
         )
         store = Store(f"{HOST}:{port}")
-        until("SeaweedFS is ready", store.is_ready)
+        process.ready_when(store.is_ready)
         return store
 
     def import_from(self, url: str, bucket: str, *flags: str) -> Any:

@@ -22,8 +22,8 @@ from pathlib import Path
 from threading import Thread
 from typing import Any
 
-from harness import until
-from migration.object_history import KEY, PORTS, SECRET, Migration, client, history, set_versioning, started, tagging
+from harness import free_port, until
+from migration.object_history import KEY, SECRET, Migration, client, history, set_versioning, started, tagging
 
 
 class Bucket:
@@ -85,7 +85,7 @@ class Bucket:
 
 @contextmanager
 def replica_that_goes_offline(m: Migration, name: str) -> Iterator[None]:
-    address = f"127.0.0.1:{next(PORTS)}"
+    address = f"127.0.0.1:{free_port()}"
     process, replica = m.start_minio(f"replica-{name}", address), client(address)
     replica.create_bucket(Bucket=name)
     set_versioning(replica, name, "Enabled")

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from harness import responds, until
+from harness import Process, responds, until
 
 BINARY = str(Path(sys.argv[1]).resolve())
 ROOT = {"PATH": os.environ["PATH"], "MINIO_ROOT_USER": "listen-test", "MINIO_ROOT_PASSWORD": "kzxd-8812-qmwe-7301"}
@@ -26,13 +26,9 @@ FLAGS = ["--s3-addr", ":9000", "--http-addr", ":9001", "--rpc-addr", ":9002", "-
 
 @contextmanager
 def server(*arguments: str, **variables: str) -> Iterator[None]:
-    with open("log", "ab") as log, subprocess.Popen([BINARY, "server", "data", *arguments], env=ROOT | variables, stdout=log, stderr=log) as process:
-        try:
-            until("the server is ready", lambda: process.poll() is not None or responds("http://127.0.0.1:9001/readyz"))
-            assert process.poll() is None, Path("log").read_text()
-            yield
-        finally:
-            process.terminate()
+    with Process([BINARY, "server", "data", *arguments], Path("log"), ROOT | variables, grace=300) as process:
+        process.ready_when(lambda: responds("http://127.0.0.1:9001/readyz"))
+        yield
 
 
 def minikv(*arguments: str) -> str:

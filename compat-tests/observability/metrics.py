@@ -12,7 +12,7 @@ from prometheus_client import parser as text_parser
 from prometheus_client.metrics_core import Metric
 from prometheus_client.openmetrics import parser as openmetrics_parser
 
-from harness import OPENER, Server, free_ports, until
+from harness import OPENER, Server
 
 MINIO_ROUTES = ["/minio/v2/metrics/cluster", "/minio/v2/metrics/node", "/minio/metrics/v3/api/requests", "/minio/prometheus/metrics"]
 OPENMETRICS = "application/openmetrics-text"
@@ -46,11 +46,9 @@ def main() -> None:
     binary = str(Path(sys.argv[1]).resolve())
     with tempfile.TemporaryDirectory() as directory:
         data = ["--data-dir", f"{directory}/data"]
-        server = Server(Path(directory), "minikv", free_ports(), {})
-        server.spawn(binary, "--json", *data)
+        server = Server(binary, Path(directory), "minikv", {})
+        server.start(*data)
         try:
-            # The banner means that the data directory has the addresses that commands use.
-            until("minikv is ready", lambda: server.is_ready() and '"version"' in server.log.read_text())
             # Labelled families have samples only after some activity.
             for command in (["put", "hello"], ["quota", "set", "default", "--bytes", "1000000"]):
                 subprocess.run([binary, *command, *data], input=b"hello", stdout=subprocess.DEVNULL, check=True)

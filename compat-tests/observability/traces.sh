@@ -16,26 +16,14 @@ if [ ! -x "$collector" ]; then
   cp "$cache/otelcol/out/otelcol-minikv" "$collector"
 fi
 
-scratch=$(mktemp -d "${TMPDIR:-/tmp}/minikv-traces.XXXXXX")
-pids=()
-trap 'for pid in "${pids[@]}"; do kill "$pid" 2>/dev/null; done; wait; rm -rf "$scratch"' EXIT
-port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
+source compat-tests/harness.sh
 sed "s/PORT/$port/" "$here/config.yaml" >"$scratch/config.yaml"
-"$collector" --config "file:$scratch/config.yaml" >"$scratch/spans" 2>&1 &
-pids+=($!)
-for _ in $(seq 100); do
-  grep -q "Everything is ready" "$scratch/spans" && break
-  sleep 0.1
-done
+spawn "$scratch/spans" "$collector" --config "file:$scratch/config.yaml"
+ready_when grep -qs "Everything is ready" "$scratch/spans"
+endpoint=http://127.0.0.1:$port
 
-OTEL_BSP_SCHEDULE_DELAY=200 "$bin" server --json --data-dir "$scratch/data" --s3-addr 127.0.0.1:0 --http-addr 127.0.0.1:0 \
-  --otlp-endpoint "http://127.0.0.1:$port" >"$scratch/ready" 2>"$scratch/server.log" &
-pids+=($!)
-for _ in $(seq 300); do
-  [ -s "$scratch/ready" ] && break
-  sleep 0.1
-done
-[ -s "$scratch/ready" ] || { cat "$scratch/server.log" >&2; exit 1; }
+take_ports 3
+OTEL_BSP_SCHEDULE_DELAY=200 start_minikv "$scratch/server.log" --data-dir "$scratch/data" --otlp-endpoint "$endpoint"
 head -c 3000000 /dev/urandom >"$scratch/file"
 "$bin" put demo/a "$scratch/file" --data-dir "$scratch/data" >/dev/null
 "$bin" get demo/a "$scratch/back" --data-dir "$scratch/data" >/dev/null

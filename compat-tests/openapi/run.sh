@@ -10,26 +10,14 @@ here=$(cd "$(dirname "$0")" && pwd)
 bin=$(realpath "$1")
 schemathesis=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}/openapi/bin/schemathesis
 [ -x "$schemathesis" ] || { echo "Schemathesis is not installed: run compat-tests/install.sh --full" >&2; exit 2; }
-scratch=$(mktemp -d "${TMPDIR:-/tmp}/minikv-openapi.XXXXXX")
-server=""
-trap '[ -z "$server" ] || kill "$server" 2>/dev/null; wait; rm -rf "$scratch"' EXIT
+# shellcheck source=compat-tests/harness.sh
+source "$here/../harness.sh"
 
-read -r s3 http rpc < <(python3 - <<'PY'
-import socket
-sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]
-print(*(s.getsockname()[1] for s in sockets))
-PY
-)
-export MINIKV_ROOT_ACCESS_KEY=openapi-test-key MINIKV_ROOT_SECRET_KEY="openapi-$(head -c 18 /dev/urandom | base64 | tr -d '/+=')"
-export SERVER="http://127.0.0.1:$http" NO_PROXY=127.0.0.1
+MINIKV_ROOT_SECRET_KEY="openapi-$(head -c 18 /dev/urandom | base64 | tr -d '/+=')"
+export MINIKV_ROOT_ACCESS_KEY=openapi-test-key MINIKV_ROOT_SECRET_KEY
+export SERVER=http://$http NO_PROXY=127.0.0.1
 # Use a single-node cluster, so that the cluster routes also respond.
-"$bin" server --data-dir "$scratch/data" --s3-addr "127.0.0.1:$s3" --http-addr "127.0.0.1:$http" --rpc-addr "127.0.0.1:$rpc" \
-  --advertise-addr "127.0.0.1:$rpc" >"$scratch/server.log" 2>&1 &
-server=$!
-for _ in $(seq 300); do
-  curl -sf "$SERVER/readyz" >/dev/null && break
-  sleep 0.1
-done
+start_minikv "$scratch/server.log" --data-dir "$scratch/data" --advertise-addr "$rpc"
 ask() { # METHOD PATH [BODY]
   curl -sSf --aws-sigv4 "aws:amz:us-east-1:minikv" --user "$MINIKV_ROOT_ACCESS_KEY:$MINIKV_ROOT_SECRET_KEY" \
     -X "$1" ${3:+-H "content-type: application/json" --data "$3"} "$SERVER/admin/v1/$2"

@@ -3,7 +3,6 @@
 import base64
 import hashlib
 import json
-import socket
 import subprocess
 import threading
 import time
@@ -16,7 +15,7 @@ from Crypto.Hash import SHA256
 from Crypto.PublicKey import RSA
 from Crypto.Signature import pkcs1_15
 
-from harness import until
+from harness import Process, is_listening
 
 PASSWORD = "password-4711"
 # In MinIO's spelling. The directory returns the second one differently.
@@ -34,25 +33,14 @@ def encoded(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
-def spawn(stack: ExitStack, home: Path, line: list[str], environment: dict[str, str]) -> None:
-    with (home / f"{Path(line[0]).name}.log").open("wb") as log:
-        process = stack.enter_context(subprocess.Popen(line, cwd=home, env=environment, stdout=log, stderr=log))
-    stack.callback(process.kill)
-
-
-def is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 def start_directory(stack: ExitStack, home: Path, port: int) -> dict[str, str]:
     """Returns the variables that connect a server to it."""
     admin, url = "cn=admin,dc=corp", f"ldap://127.0.0.1:{port}"
     settings = [f"include /etc/ldap/schema/{name}.schema" for name in ("core", "cosine", "inetorgperson")]
     settings += ["modulepath /usr/lib/ldap", "moduleload back_mdb", "database mdb", "suffix dc=corp", f"rootdn {admin}", f"rootpw {PASSWORD}", "directory ."]
     (home / "slapd.conf").write_text("\n".join(settings) + "\n")
-    spawn(stack, home, ["/usr/sbin/slapd", "-d", "0", "-f", "slapd.conf", "-h", url], {})
-    until("slapd listens", lambda: is_listening(port), 60)
+    slapd = stack.enter_context(Process(["/usr/sbin/slapd", "-d", "0", "-f", "slapd.conf", "-h", url], home / "slapd.log", {}, home))
+    slapd.ready_when(lambda: is_listening(port))
     entries = ["dn: dc=corp\nobjectClass: domain"]
     entries += [f"dn: {dn}\nobjectClass: inetOrgPerson\nsn: x\nuid: {name}\nuserPassword: {PASSWORD}" for name, dn in LDAP_USERS.items()]
     entries += [f"dn: {dn}\nobjectClass: groupOfNames" + "".join(f"\nmember: {LDAP_USERS[name]}" for name in names) for dn, names in LDAP_GROUPS.items()]

@@ -10,12 +10,12 @@ import os
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 
-from harness import Server, free_ports, running_minio, until
+from harness import Server, free_port, start_minio
 
 from . import anonymous, generate, operations
 from .accounts import Accounts, Caller, put_policy
@@ -34,24 +34,23 @@ MINIO_SETTINGS = {"GOMAXPROCS": "1"}
 class Comparison:
     """One MinIO and one minikv with the same identity providers."""
 
-    def __init__(self, stack: ExitStack, binary: str, ports: Iterator[int], random: Random, has_ldap: bool, counts: Counter[str]) -> None:
-        self.binary, self.ports, self.random, self.counts = binary, ports, random, counts
+    def __init__(self, stack: ExitStack, binary: str, random: Random, has_ldap: bool, counts: Counter[str]) -> None:
+        self.binary, self.random, self.counts = binary, random, counts
         self.home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        issuer = Issuer(stack, next(ports))
+        issuer = Issuer(stack, free_port())
         self.folders = [*generate.FOLDERS, issuer.name_in_minio("id-3")]
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(self.home), "MINIO_ROOT_USER": ROOT.name, "MINIO_ROOT_PASSWORD": ROOT.secret}
-        self.environment |= issuer.variables | (start_directory(stack, self.home, next(ports)) if has_ldap else {})
-        address = f"127.0.0.1:{next(ports)}"
-        stack.enter_context(running_minio(self.home / "minio", address, self.environment | MINIO_SETTINGS))
+        self.environment |= issuer.variables | (start_directory(stack, self.home, free_port()) if has_ldap else {})
+        address = f"127.0.0.1:{free_port()}"
+        stack.enter_context(start_minio(self.home / "minio", address, self.environment | MINIO_SETTINGS))
         self.minio = self.fill(Client("MinIO", address))
         self.minikv = self.fill(Client("minikv", self.start_minikv(stack, "minikv").s3))
         self.accounts = Accounts(random, [self.minio, self.minikv], issuer, has_ldap)
 
     def start_minikv(self, stack: ExitStack, name: str) -> Server:
-        server = Server(self.home, name, self.ports, self.environment | {"AWS_ACCESS_KEY_ID": ROOT.name, "AWS_SECRET_ACCESS_KEY": ROOT.secret})
+        server = Server(self.binary, self.home, name, self.environment | {"AWS_ACCESS_KEY_ID": ROOT.name, "AWS_SECRET_ACCESS_KEY": ROOT.secret})
         stack.callback(server.kill)
-        server.spawn(self.binary, "--data-dir", name)
-        until(f"{name} is ready", server.is_ready)
+        server.start("--data-dir", name)
         return server
 
     def fill(self, server: Client) -> Client:
@@ -147,10 +146,10 @@ def main() -> None:
     manual = (Path(__file__).parents[2] / "docs/reference/minio.md").read_text()
     for name in [*INTENDED, *INTENDED_FOR_ANONYMOUS, *operations.INTENDED.values()]:
         assert f"| {name} |" in manual, f"docs/reference/minio.md does not list {name!r}"
-    counts, ports = Counter[str](), free_ports()
+    counts = Counter[str]()
     for has_ldap in (False, True):
         with ExitStack() as stack:
-            comparison = Comparison(stack, arguments.binary, ports, Random(f"{arguments.seed} {has_ldap}"), has_ldap, counts)
+            comparison = Comparison(stack, arguments.binary, Random(f"{arguments.seed} {has_ldap}"), has_ldap, counts)
             comparison.run(arguments.decisions // 2)
             # With LDAP, MinIO has no local users.
             if not has_ldap:

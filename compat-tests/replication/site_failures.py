@@ -23,7 +23,7 @@ from unittest import SkipTest
 from boto3.session import Session  # type: ignore[import-untyped]
 from botocore.config import Config  # type: ignore[import-untyped]
 
-from harness import Server, free_ports, poll, running_minio, until
+from harness import Server, free_port, poll, start_minio
 
 KEY, SECRET, MIB = "root-user", "root-password-4711", 1 << 20
 # MinIO accepts only ASCII in tags.
@@ -38,23 +38,20 @@ def client(address: str) -> Any:
 class Stores:
     def __init__(self, stack: ExitStack, binary: str, home: Path) -> None:
         self.stack, self.binary, self.home = stack, binary, home
-        # Threads cannot share a generator.
-        self.ports = iter([port for port, _ in zip(free_ports(), range(30), strict=False)])
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(home), "MINIKV_ROOT_ACCESS_KEY": KEY, "MINIKV_ROOT_SECRET_KEY": SECRET}
         (home / "secret").write_text(SECRET)
         self.source, self.second, self.minio = self.start("source"), self.start("second"), self.start_minio("minio")
 
     def start(self, name: str, *arguments: str, is_founder: bool = False) -> Server:
-        server = Server(self.home, name, self.ports, self.environment)
+        server = Server(self.binary, self.home, name, self.environment)
         self.stack.callback(server.kill)
-        server.spawn(self.binary, "--data-dir", name, *arguments, *(["--advertise-addr", server.rpc] if is_founder else []))
-        until(f"{name} is ready", server.is_ready)
+        server.start("--data-dir", name, *arguments, *(["--advertise-addr", server.rpc] if is_founder else []))
         return server
 
     def start_minio(self, name: str, *wrapper: str) -> str:
-        address = f"127.0.0.1:{next(self.ports)}"
+        address = f"127.0.0.1:{free_port()}"
         variables = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_CI_CD": "1"}
-        self.stack.enter_context(running_minio(self.home / name, address, self.environment | variables, wrapper))
+        self.stack.enter_context(start_minio(self.home / name, address, self.environment | variables, wrapper))
         return address
 
     def mc(self, line: str) -> None:
@@ -262,8 +259,7 @@ def test_failures_and_waiting_versions_survive_the_loss_of_each_node(stores: Sto
         link.put("small")
         link.wait_until_equal("small")
         assert link.failures() == ["buried"], link.status()
-        lost.spawn(stores.binary, "--data-dir", lost.name)
-        until("the node is back", lost.is_ready)
+        lost.start("--data-dir", lost.name)
     stores.mc("quota clear minio/cluster")
     link.resync()
     link.wait("nothing waits", lambda: link.status()["waiting"] == 0)

@@ -16,9 +16,9 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
-from harness import responds, until
+from harness import responds
 from manual.examples import CERTIFICATE, SECRET, expect, run
-from manual.shell import PORTS, TIMEOUT, Machine, block
+from manual.shell import TIMEOUT, Machine, block
 
 PAGE = "guides/sso.md"
 WRITE = "minikv put demo/a README.md"
@@ -45,7 +45,7 @@ def keycloak(node: Machine, provider: Machine, *_: Machine) -> None:
     node.run(CERTIFICATE)
     provider.variables |= {"KC_BOOTSTRAP_ADMIN_USERNAME": "admin", "KC_BOOTSTRAP_ADMIN_PASSWORD": SECRET}
     provider.start(f"kc.sh start-dev --db=dev-mem --https-certificate-file={node.home}/ca.crt --https-certificate-key-file={node.home}/key.pem", wait=False)
-    until("Keycloak starts", lambda: provider.processes[0].poll() is not None or responds("http://localhost:8080/realms/master"), 900)
+    provider.processes[0].ready_when(lambda: responds("http://localhost:8080/realms/master"), 900)
     # Java does not take the home directory from HOME.
     node.variables |= {"KC_CLI_PASSWORD": SECRET, "KC_OPTS": f"-Duser.home={node.home}"}
     users = [
@@ -109,7 +109,7 @@ def samba(node: Machine, provider: Machine, *_: Machine) -> None:
         "group addmembers staff 'Domain Users'",
     ]:
         node.run(f"samba-tool {command}")
-    provider.start(f"samba {config} --foreground --debug-stdout --model=single", wait=False)
+    provider.start(f"samba {config} --foreground --no-process-group --debug-stdout --model=single", wait=False)
     provider.wait_for(": </dev/tcp/127.0.0.1/636")
 
     node.start("SSL_CERT_FILE=ca.crt minikv server")
@@ -142,7 +142,7 @@ def main() -> None:
     if not options.isolated:
         os.execvp("unshare", ["unshare", "--net", sys.executable, *sys.argv, "--isolated"])
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    passed = run(options.binary.resolve(strict=True), scenarios[options.provider], next(PORTS)) == "passed"
+    passed = run(options.binary.resolve(strict=True), scenarios[options.provider]) == "passed"
     print(f"{passed:d} passed, {not passed:d} failed")
     sys.exit(not passed)
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import base64
 import json
 import os
-import random
 import signal
 import subprocess
 import sys
@@ -25,21 +24,18 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from harness import poll, responds
+from harness import Server, free_port, poll, responds, start_dev_cluster
 
 BINARY = os.path.abspath(sys.argv[1])
 ACCESS, SECRET = "wearaccess", "wearsecret00000001"
 MIB = 1 << 20
+LOGS = tempfile.TemporaryDirectory()  # Not on the disks that the cases fill.
 CASES: list[Callable[[Path], None]] = []
 
 
 def case(function: Callable[[Path], None]) -> Callable[[Path], None]:
     CASES.append(function)
     return function
-
-
-def ready(port: int) -> bool:
-    return responds(f"http://127.0.0.1:{port + 1}/readyz")
 
 
 def minikv(data: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -50,14 +46,16 @@ def minikv(data: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
 @contextmanager
 def running(data: Path, nodes: int = 1, **settings: str) -> Iterator[tuple[Any, int]]:
     """A client of a server or cluster with the bucket `wear`, and the process id."""
-    port = random.randrange(100, 190) * 100
-    alone = ["server", "--data-dir", str(data), "--s3-addr", f"127.0.0.1:{port}", "--http-addr", f"127.0.0.1:{port + 1}"]
-    arguments = alone if nodes == 1 else ["dev-cluster", str(nodes), "--dir", str(data), "--base-port", str(port)]
+    port = free_port(10 * nodes)
     env = {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET} | {f"MINIKV_STORE_{k.upper()}": v for k, v in settings.items()}
-    process = subprocess.Popen([BINARY, *arguments], env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    if nodes == 1:
+        server = Server(BINARY, Path(LOGS.name), str(port), env, port)
+        server.start("--data-dir", str(data))
+        process = server.running_process()
+    else:
+        process = start_dev_cluster(BINARY, data, nodes, port, env)
     try:
-        poll(lambda: process.poll() is not None or all(ready(port + 10 * i) for i in range(nodes)), 90, 0.5)
-        assert ready(port), "does not start"
+        process.ready_when(lambda: all(responds(f"http://127.0.0.1:{port + 10 * i + 1}/readyz") for i in range(nodes)))
         s3 = boto3.client("s3", endpoint_url=f"http://127.0.0.1:{port}", aws_access_key_id=ACCESS, aws_secret_access_key=SECRET,
                           region_name="us-east-1", config=Config(retries={"max_attempts": 2}))
         if "wear" not in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]:
@@ -66,6 +64,7 @@ def running(data: Path, nodes: int = 1, **settings: str) -> Iterator[tuple[Any, 
     finally:
         process.send_signal(signal.SIGINT)
         process.wait(60)
+        process.kill()
 
 
 def stores(s3: Any, key: str, body: bytes) -> bool:

@@ -28,7 +28,7 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from harness import Server, free_ports, until
+from harness import Server, until
 
 ACCESS, SECRET = "drives-access-key", "drives-secret-key-for-one-run"
 MIB = 1 << 20
@@ -46,17 +46,16 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
     "AWS_EC2_METADATA_DISABLED": "true",
     "NO_PROXY": "127.0.0.1",
 }
-PORTS = free_ports()
 
 
 class Node(Server):
     def __init__(self, stack, home, name):
-        super().__init__(home, name, PORTS, ENVIRONMENT)
+        super().__init__("", home, name, ENVIRONMENT)
         stack.callback(self.kill)
 
     def start(self, binary, *arguments):
-        self.spawn(binary, "--quiet", *arguments)
-        until(f"{self.name} is ready", self.is_ready)
+        self.binary = binary
+        super().start("--quiet", *arguments)
 
     def start_in_cluster(self, binary, *arguments):
         self.start(binary, "--data-dir", self.name, "--advertise-addr", self.rpc, "--zone", self.name, *arguments)

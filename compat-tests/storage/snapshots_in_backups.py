@@ -18,7 +18,7 @@ from typing import Any
 import boto3  # type: ignore[import-untyped]
 from botocore.exceptions import ClientError  # type: ignore[import-untyped]
 
-from harness import Server, free_ports, until
+from harness import Server, until
 
 ACCESS, SECRET = "snapshot-access-key", "snapshot-secret-key-for-one-run"
 ENVIRONMENT = {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET, "MINIKV_STORE_SEGMENT_MIB": "8"}
@@ -36,11 +36,9 @@ def run(binary: str, store: str, command: str) -> Any:
 @contextmanager
 def serve(binary: str, store: str) -> Iterator[Any]:
     """Yields an S3 client. SSE-C requires TLS."""
-    server = Server(Path.cwd(), store, free_ports(), ENVIRONMENT)
-    server.spawn(binary, "--data-dir", store, "--tls", "auto")
+    server = Server(binary, Path.cwd(), store, ENVIRONMENT)
+    server.start("--data-dir", store, "--tls", "auto")
     try:
-        probe = [binary, "bucket", "ls", "--data-dir", store, "--endpoint", f"https://{server.s3}", "--http-endpoint", f"https://{server.http}"]
-        until(f"{store} is ready", lambda: subprocess.run(probe, env=ENVIRONMENT, capture_output=True, check=False).returncode == 0, 120, 1)
         yield boto3.client("s3", "us-east-1", endpoint_url=f"https://{server.s3}", verify=f"{store}/tls/ca.pem", aws_access_key_id=ACCESS, aws_secret_access_key=SECRET)
     finally:
         server.kill()

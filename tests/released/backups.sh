@@ -4,15 +4,11 @@
 #  2. Each backup-FORMAT.tar.zst, which earlier versions took of the same directory.
 # Needs python3 with boto3, zstd.
 set -euo pipefail
-here=$(cd "$(dirname "$0")" && pwd) bin=$(readlink -f "$1") dir=$(mktemp -d) server=
-trap '[ -z "$server" ] || kill -9 "$server"; rm -rf "$dir"' EXIT
-start() { # DATA-DIR
-  "$bin" server --json --data-dir "$1" --s3-addr 127.0.0.1:0 --http-addr 127.0.0.1:0 >"$dir/ready" 2>"$dir/log" &
-  server=$!
-  read -r ready <"$dir/ready" || { cat "$dir/log" >&2; exit 1; }
-  s3=$(python3 -c 'import json, sys; print(json.loads(sys.argv[1])["s3"])' "$ready")
-}
-stop() { kill "$server"; wait "$server"; server=; }
+here=$(cd "$(dirname "$0")" && pwd) bin=$(readlink -f "$1")
+# shellcheck source=compat-tests/harness.sh
+source "$here/../../compat-tests/harness.sh"
+dir=$scratch
+start() { start_minikv "$dir/log" --data-dir "$1"; }
 restores() { # [BACKUP-FILE]
   "$bin" restore "$dir/vault" --data-dir "$dir/restored" >/dev/null
   start "$dir/restored"
@@ -26,15 +22,14 @@ restores() { # [BACKUP-FILE]
     rm -r "$dir/served" "$dir/read"
   done
   # After the exports, because it completes the open upload.
-  python3 "$here/check_data.py" "$s3" fixtureaccess01 fixturesecret0000001 "$here/data-2fc261c.json"
+  python3 "$here/check_data.py" "http://$s3" fixtureaccess01 fixturesecret0000001 "$here/data-2fc261c.json"
   if [[ ${1:-} != */backup-1.tar.zst ]]; then
     for key in {1..40}; do [ "$("$bin" get "batch/$key" --data-dir "$dir/restored")" = "value $key" ]; done
   fi
-  stop
+  stop_server
   rm -r "$dir/restored" "$dir/vault"
 }
 
-mkfifo "$dir/ready"
 tar --zstd -xf "$here/data-2fc261c.tar.zst" -C "$dir"
 start "$dir/data"
 # Values that share entries need format 2.
@@ -42,7 +37,7 @@ start "$dir/data"
 python3 -c 'import json; print(json.dumps({"do": [{"put": f"batch/{key}", "value": f"value {key}"} for key in range(1, 41)]}))' |
   "$bin" batch - --data-dir "$dir/data" >/dev/null
 "$bin" backup "$dir/vault" --data-dir "$dir/data"
-stop
+stop_server
 [ -z "${2:-}" ] || tar -C "$dir" --owner 0 --group 0 --sort name -c vault | zstd -q -19 --long=27 -o "$2"
 restores
 for backup in "$here"/backup-*.tar.zst; do
@@ -57,6 +52,6 @@ start "$dir/upgraded"
 copies() { cat "$dir"/vault/data/*/*.pack | grep -ao 'value [0-9]' | wc -l; }
 before=$(copies)
 "$bin" backup "$dir/vault" --data-dir "$dir/upgraded"
-stop
+stop_server
 [ "$(copies)" = "$before" ]
 restores

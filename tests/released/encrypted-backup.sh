@@ -3,17 +3,13 @@
 # directory that BIN has encrypted, and changes nothing in it.
 # The sample was encrypted by an independent implementation of docs/internals/formats/backup-encryption.md. Needs zstd.
 set -euo pipefail
-here=$(cd "$(dirname "$0")" && pwd) bin=$(readlink -f "$1") dir=$(mktemp -d) server=
-trap '[ -z "$server" ] || kill -9 "$server"; rm -rf "$dir"' EXIT
-start() { # BINARY DATA-DIR
-  "$1" server --json --data-dir "$2" --s3-addr 127.0.0.1:0 --http-addr 127.0.0.1:0 >"$dir/ready" 2>"$dir/log" &
-  server=$!
-  read -r _ <"$dir/ready" || { cat "$dir/log" >&2; exit 1; }
-}
-stop() { kill "$server"; wait "$server"; server=; }
+here=$(cd "$(dirname "$0")" && pwd) bin=$(readlink -f "$1")
+# shellcheck source=compat-tests/harness.sh
+source "$here/../../compat-tests/harness.sh"
+dir=$scratch
+start() { bin=$1 start_minikv "$dir/log" --data-dir "$2"; }
 contents() { find "$dir/new" -type f -exec sha256sum {} + | sort; }
 
-mkfifo "$dir/ready"
 echo golden >"$dir/password"
 tar --zstd -xf "$here/encrypted-backup-1.tar.zst" -C "$dir"
 "$bin" backup "$dir/vault" --verify --password-file "$dir/password" --data-dir "$dir/none"
@@ -22,7 +18,7 @@ start "$bin" "$dir/data"
 [ "$("$bin" get demo/small --data-dir "$dir/data")" = hello ]
 [ "$("$bin" get demo/numbers --data-dir "$dir/data")" = "$(seq 13000)" ]
 "$bin" backup "$dir/new" --password-file "$dir/password" --data-dir "$dir/data"
-stop
+stop_server
 
 before=$(contents)
 for old in "${@:2}"; do
@@ -34,7 +30,7 @@ for old in "${@:2}"; do
   refuses "Not a directory" backup "$dir/new" --keep 1 --data-dir "$dir/old"
   refuses "Not a directory" backup "$dir/new" --keep 1 --full --data-dir "$dir/old"
   refuses "use a newer minikv" restore "$dir/new" --data-dir "$dir/refused"
-  stop
+  stop_server
   rm -r "$dir/old"
   [ "$(contents)" = "$before" ]
 done

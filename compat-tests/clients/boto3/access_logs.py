@@ -12,7 +12,7 @@ import botocore.config
 from botocore.exceptions import ClientError
 
 from clients import recording
-from harness import Server, free_ports, until
+from harness import Server
 
 STORE = Path(os.environ["WORK"]) / "logged-store"
 ROOT = {"MINIKV_ROOT_ACCESS_KEY": os.environ["AWS_ACCESS_KEY_ID"], "MINIKV_ROOT_SECRET_KEY": os.environ["AWS_SECRET_ACCESS_KEY"]}
@@ -35,11 +35,7 @@ class LoggedServer(Server):
 
     def start(self) -> None:
         tls = ["--tls", "auto"] if os.environ["SCHEME"] == "https" else []
-        # The readiness probe does not support TLS, so wait for the startup message in a new log.
-        self.log.unlink(missing_ok=True)
-        self.spawn(os.environ["MINIKV_BIN"], "--data-dir", str(STORE), *tls)
-        until("the server is ready", lambda: not self.is_running() or "ready in" in self.log.read_text(), interval=0.05)
-        assert self.is_running(), self.log.read_text()
+        super().start("--data-dir", str(STORE), *tls)
         if tls:
             os.environ["AWS_CA_BUNDLE"] = os.environ["SSL_CERT_FILE"] = os.path.join(STORE, "tls", "ca.pem")
         config = botocore.config.Config(signature_version="s3v4", s3={"addressing_style": "path"})
@@ -53,7 +49,7 @@ class LoggedServer(Server):
         return {item["Key"]: self.client.get_object(Bucket=bucket, Key=item["Key"])["Body"].read().decode("ascii") for item in listed}
 
 
-server = LoggedServer(STORE.parent, STORE.name, free_ports(), os.environ | ROOT)
+server = LoggedServer(os.environ["MINIKV_BIN"], STORE.parent, STORE.name, os.environ | ROOT)
 
 
 def code_of(call, **arguments) -> str:

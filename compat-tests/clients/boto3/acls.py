@@ -11,7 +11,7 @@ import botocore.config
 from botocore.exceptions import ClientError
 
 from clients import recording
-from harness import Server, free_ports, until
+from harness import Server
 
 BUCKET = "photos"
 STORE = pathlib.Path(os.environ["WORK"]) / "acls"
@@ -116,10 +116,9 @@ PROMISES = [
     an_acl_comes_back_as_it_was_put, what_cannot_be_granted_is_refused,
 ]
 
-server = Server(STORE.parent, STORE.name, free_ports(), ENVIRONMENT)
-server.spawn(MINIKV, "--data-dir", str(STORE))
+server = Server(MINIKV, STORE.parent, STORE.name, ENVIRONMENT)
+server.start("--data-dir", str(STORE))
 try:
-    until("the server is ready", server.is_ready, 10, 0.1)
     owner, stranger = user_of("studio"), user_of("press")
     anonymous = client(config=botocore.config.Config(signature_version=botocore.UNSIGNED))
     recording.run("boto3", boto3.__version__, PROMISES)

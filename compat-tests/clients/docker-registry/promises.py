@@ -4,23 +4,20 @@ import hashlib
 import json
 import os
 import pathlib
-import socket
 import subprocess
 
 import boto3
 import requests
 
 from clients import recording
-from harness import poll, responds
+from harness import Process, free_port, responds
 
 BUCKET = os.environ["BUCKET"]
 WORK = pathlib.Path(os.environ["WORK"])
 LAYER = (pathlib.Path(os.environ["DATA"]) / "100MiB").read_bytes()[: 45 * 1024 * 1024]
 MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
 
-with socket.socket() as free:
-    free.bind(("127.0.0.1", 0))
-    address = f"127.0.0.1:{free.getsockname()[1]}"
+address = f"127.0.0.1:{free_port()}"
 images = f"http://{address}/v2/team/app"
 config = WORK / "config.yml"
 config.write_text(json.dumps({  # JSON is YAML
@@ -86,15 +83,10 @@ def a_removed_image_gives_its_room_back():
 s3 = boto3.client("s3", endpoint_url=os.environ["ENDPOINT"])
 s3.create_bucket(Bucket=BUCKET)
 version = subprocess.run(["registry", "--version"], check=True, capture_output=True, text=True).stdout.split()[-1]
-with open(WORK / "registry.log", "wb") as log:
-    registry = subprocess.Popen(["registry", "serve", config], stdout=log, stderr=log)
-try:
-    poll(lambda: responds(f"http://{address}/v2/"), 10, 0.1)
+with Process(["registry", "serve", str(config)], WORK / "registry.log", os.environ, grace=60) as registry:
+    registry.ready_when(lambda: responds(f"http://{address}/v2/"))
     recording.run("docker-registry", version, [
         an_image_is_pushed, it_is_pulled_by_links_into_the_bucket, images_are_listed, a_removed_image_gives_its_room_back,
     ])
-finally:
-    registry.terminate()
-    registry.wait()
 if registry.returncode not in (0, -15):
     print((WORK / "registry.log").read_text(encoding="utf-8")[-2000:])

@@ -4,17 +4,11 @@ set -u
 . "$(dirname "$0")/../../clients/check.sh"
 command -v minio >/dev/null && command -v mc >/dev/null && command -v rclone >/dev/null || exit 77
 minio --version | head -n 1
-free_port() { python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'; }
+# shellcheck source=compat-tests/harness.sh
+source "$(dirname "$0")/../../harness.sh"
 
-old=http://127.0.0.1:$(free_port) keys=(compat-old-key compat-old-secret)
-MINIO_ROOT_USER=${keys[0]} MINIO_ROOT_PASSWORD=${keys[1]} MINIO_UPDATE=off MINIO_BROWSER=off HOME="$WORK" \
-  minio server --quiet --address "${old#http://}" "$WORK/old" >"$WORK/minio.log" 2>&1 &
-server=$!
-trap 'kill $server; wait $server 2>/dev/null' EXIT
-for _ in $(seq 100); do
-  curl -sf "$old/minio/health/ready" >/dev/null && break
-  sleep 0.1
-done
+old=http://$s3 keys=(compat-old-key compat-old-secret)
+MINIO_ROOT_USER=${keys[0]} MINIO_ROOT_PASSWORD=${keys[1]} start_minio "$old" "$WORK/old"
 
 export MC_CONFIG_DIR="$WORK/mc"
 if [ "$SCHEME" = https ]; then mkdir -p "$MC_CONFIG_DIR/certs/CAs" && cp "$CA" "$MC_CONFIG_DIR/certs/CAs/minikv.pem"; fi

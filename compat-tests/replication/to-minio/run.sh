@@ -5,20 +5,14 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../clients/check.sh"
 command -v minio >/dev/null && command -v openssl >/dev/null && python3 -c 'import boto3' 2>/dev/null || exit 77
 minio --version | head -n 1
-port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
-export AWAY=https://127.0.0.1:$port AWAY_KEY=compat-away-key AWAY_SECRET=compat-away-secret AWAY_CA=$WORK/certs/public.crt
+# shellcheck source=compat-tests/harness.sh
+source "$here/../../harness.sh"
+export AWAY=https://$s3 AWAY_KEY=compat-away-key AWAY_SECRET=compat-away-secret AWAY_CA=$WORK/certs/public.crt
 
 mkdir -p "$WORK/certs"
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -subj /CN=minio -addext subjectAltName=IP:127.0.0.1 \
   -addext basicConstraints=critical,CA:TRUE -keyout "$WORK/certs/private.key" -out "$AWAY_CA" 2>/dev/null || exit 1
-MINIO_ROOT_USER=$AWAY_KEY MINIO_ROOT_PASSWORD=$AWAY_SECRET MINIO_UPDATE=off MINIO_BROWSER=off HOME="$WORK" \
-  minio server --quiet --certs-dir "$WORK/certs" --address "127.0.0.1:$port" "$WORK/away" >"$WORK/minio.log" 2>&1 &
-server=$!
-trap 'kill $server; wait $server 2>/dev/null' EXIT
-for _ in $(seq 300); do
-  curl -sf --cacert "$AWAY_CA" "$AWAY/minio/health/cluster" >/dev/null && break
-  sleep 0.1
-done
+MINIO_ROOT_USER=$AWAY_KEY MINIO_ROOT_PASSWORD=$AWAY_SECRET start_minio "$AWAY" --certs-dir "$WORK/certs" "$WORK/away"
 
 printf %s "$AWAY_SECRET" >"$WORK/secret"
 step() { python3 "$here/steps.py" "$1"; }

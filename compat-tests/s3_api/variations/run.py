@@ -19,7 +19,7 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
-from harness import Server, free_ports, running_minio, until
+from harness import Server, free_port, start_minio
 
 from .client import ACCESS_KEY, SECRET_KEY, Client, Request
 from .fixtures import fill, summary
@@ -37,14 +37,13 @@ class Outcome(NamedTuple):
 
 
 def start(stack: ExitStack, binary: str) -> tuple[Client, Client]:
-    home, ports = Path(stack.enter_context(tempfile.TemporaryDirectory())), free_ports()
+    home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
     environment = {"PATH": os.environ["PATH"], "HOME": str(home), "MINIO_ROOT_USER": ACCESS_KEY, "MINIO_ROOT_PASSWORD": SECRET_KEY}
-    address = f"127.0.0.1:{next(ports)}"
-    stack.enter_context(running_minio(home / "minio", address, environment | MINIO_SETTINGS))
-    minikv = Server(home, "minikv", ports, environment)
+    address = f"127.0.0.1:{free_port()}"
+    stack.enter_context(start_minio(home / "minio", address, environment | MINIO_SETTINGS))
+    minikv = Server(binary, home, "minikv", environment)
     stack.callback(minikv.kill)
-    minikv.spawn(binary, "--data-dir", "minikv")
-    until("minikv is ready", minikv.is_ready)
+    minikv.start("--data-dir", "minikv")
     servers = Client("MinIO", address), Client("minikv", minikv.s3)
     for server in servers:
         fill(server)
