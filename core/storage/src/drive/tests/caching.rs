@@ -1,7 +1,8 @@
 //! Which reads go through the page cache.
 
-use super::name;
+use super::{encode, layout, name, new_drive, on_disk, random_bytes};
 use crate::drive::caching::RecentReads;
+use crate::drive::{BLOCK_BYTES, CELL_BLOCKS, Caching};
 
 const MIB: u64 = 1 << 20;
 
@@ -29,4 +30,30 @@ fn long_scan_stays_out_of_the_cache_while_a_popular_range_stays_in() {
     }
     assert!(scanned < 1_000, "{scanned}");
     assert!(popular > 9_950, "{popular}");
+}
+
+#[test]
+fn drive_does_not_try_the_page_cache_for_the_first_download() {
+    minikv_sim::run(1, async {
+        let (_, disk, drive) = new_drive().await;
+        let layout = layout("2+1", 2 * MIB, BLOCK_BYTES, CELL_BLOCKS);
+        let (_, files) = encode(layout, &[random_bytes(1, layout.len)]);
+        disk.plant(on_disk(name(0)), &files[0]).unwrap();
+        let read = |caching| drive.read_blocks_with(name(0), BLOCK_BYTES, 0..MIB, caching);
+        // Only an open file is tried.
+        read(Caching::Always).await.unwrap();
+        // Each attempt now comes up short, and is followed by a second read.
+        disk.set_short_reads(true);
+        disk.count_reads(true);
+        for (caching, reads) in [
+            (Caching::Always, 2),
+            (Caching::IfRepeated, 1),
+            (Caching::IfRepeated, 2),
+        ] {
+            let before = disk.op_count();
+            let blocks = read(caching).await.unwrap();
+            assert!(blocks[..] == files[0][..MIB as usize]);
+            assert_eq!(disk.op_count() - before, reads, "{caching:?}");
+        }
+    });
 }
