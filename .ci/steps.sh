@@ -50,6 +50,7 @@ step_faults() {
 step lint background 10 tools
 step_lint() {
   cargo fmt --all --check
+  git grep -lz 'harness\.sh' -- '*.sh' ':!.ci' | xargs -0 shellcheck --external-sources --severity warning compat-tests/harness.sh
   shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,test-runner,with-sudo} tests/{fresh_clone,rocksdb}.sh
   shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh bench/*.sh \
     compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
@@ -57,7 +58,7 @@ step_lint() {
   # Without distance/__init__.py, which would have the same module name as bench/distance.py.
   PYTHONPATH='' with_clients mypy --cache-dir "$cache/mypy/tests" --strict bench/{,shared/}*.py compat-tests/helm compat-tests/distance/[!_]*.py \
     compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} compat-tests/storage/snapshots_in_backups.py \
-    compat-tests/clients/{,tensorstore/}*.py compat-tests/replication/*.py compat-tests/migration/{object_history,other_stores,source_changes}.py
+    compat-tests/{,clients/,clients/tensorstore/,replication/}*.py compat-tests/migration/{object_history,other_stores,source_changes}.py
   with_clients mypy --cache-dir "$cache/mypy/releases" --strict tests/released/api packaging/sbom.py compat-tests/release_files/host_system.py
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
   cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
@@ -98,6 +99,9 @@ step_release() {
 
 step runner foreground 1
 step_runner() { .ci/test-runner; }
+
+step harness foreground -
+step_harness() { with_clients python -m pytest -q -p no:cacheprovider compat-tests/test_harness.py | sed 's/ passed in / passed, 0 failed in /'; }
 
 step helm foreground 1
 step_helm() { compat-tests/helm/render.sh "$clients/venv/bin/python"; }

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness import OPENER
+from harness import OPENER, free_port
 from shared import launcher
 from shared.launcher import (
     ACCESS,
@@ -367,7 +367,7 @@ def crowd(options: Options) -> None:
 
 def network(options: Options) -> None:
     """Bytes between three nodes with three drives each, per byte uploaded in parts of 8 MiB."""
-    base = 19100
+    base = free_port(30)
 
     def bytes_between_nodes() -> int:
         ports = " or ".join(f"{end} = :{base + 10 * node + 2}" for node in range(3) for end in ("sport", "dport"))

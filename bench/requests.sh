@@ -79,9 +79,8 @@ done
 echo "RSS after the large PUT: $(rss) MiB"
 
 stop_server
-"$null" "$s3" "$MINIKV_ROOT_ACCESS_KEY" "$MINIKV_ROOT_SECRET_KEY" --md5 &
-server=$!
-sleep 0.5
+spawn "$dir/null.log" "$null" "$s3" "$MINIKV_ROOT_ACCESS_KEY" "$MINIKV_ROOT_SECRET_KEY" --md5
+ready_when curl -s -o /dev/null "http://$s3"
 echo "ideal server, which stores nothing:"
 one "PUT 4 KiB"          --op put --size 4KiB --concurrency 64
 one "HEAD"               --op stat --size 4KiB --concurrency 64

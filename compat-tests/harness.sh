@@ -11,7 +11,7 @@ bin=${bin:-} wrapper=()
 ends_with_script=(env)
 if command -v setpriv >/dev/null; then ends_with_script=(setpriv --pdeathsig TERM); fi
 
-stop_server() { kill "${1:-$server}" && wait "${1:-$server}"; } # [PID]: fails unless it shuts down cleanly
+stop_server() { kill "$server" && wait "$server"; } # Fails unless it shuts down cleanly
 kill_server() { { kill -9 "${1:-$server}" && { wait "${1:-$server}" || true; }; } 2>/dev/null; } # [PID]
 stop_jobs() { # Newest first, so that clients stop before their servers.
   local job

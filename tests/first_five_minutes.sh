@@ -6,21 +6,15 @@ set -euo pipefail
 bin=$(realpath "$1")
 cache=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}
 export PATH="$cache/venv/bin:$cache/bin:$PATH"
-dir=$(mktemp -d)
-server=""
-stop() {
-  if [ -n "$server" ]; then kill "$server" 2>/dev/null || true; wait "$server" 2>/dev/null || true; fi
-  rm -rf "$dir"
-}
-trap stop EXIT
-cd "$dir"
-export AWS_CONFIG_FILE="$dir/none" AWS_SHARED_CREDENTIALS_FILE="$dir/none" AWS_EC2_METADATA_DISABLED=true
+# shellcheck source=compat-tests/harness.sh
+source "$(dirname "$0")/../compat-tests/harness.sh"
+cd "$scratch"
+export AWS_CONFIG_FILE="$scratch/none" AWS_SHARED_CREDENTIALS_FILE="$scratch/none" AWS_EC2_METADATA_DISABLED=true
 if curl -s "http://127.0.0.1:9000/" >/dev/null; then echo "port 9000 is in use; this check needs the default ports" >&2; exit 1; fi
 
 started=$(date +%s%N)
-"$bin" >server.log 2>&1 & # 1
-server=$!
-for _ in $(seq 100); do curl -sf http://127.0.0.1:9001/readyz >/dev/null && break; sleep 0.05; done
+spawn server.log "$bin" # 1
+ready_when responds http://127.0.0.1:9001/readyz
 eval "$("$bin" env)" # 2
 echo "hello" >hello.txt
 if command -v aws >/dev/null; then
@@ -40,7 +34,5 @@ fi
 "$bin" status >/dev/null
 if grep -q "$AWS_SECRET_ACCESS_KEY" server.log; then echo "the secret is in the log" >&2; exit 1; fi
 if "$bin" >second.log 2>&1; then echo "a second process on the same data directory was allowed to start" >&2; exit 1; fi
-kill -TERM "$server"
-wait "$server" || { echo "graceful shutdown failed" >&2; tail server.log >&2; exit 1; }
-server=""
+stop_server || { echo "graceful shutdown failed" >&2; tail server.log >&2; exit 1; }
 echo "first five minutes: ok"

@@ -1,6 +1,6 @@
 """Runs a command beside a real Kubernetes API server and controllers: sandbox.py DIRECTORY BINARY RELEASED_BINARY COMMAND...
 
-Run it as root, with iptables, etcd, kube-apiserver, kube-controller-manager, kubectl and helm on the path. DIRECTORY must not exist.
+Run it as root, with PYTHONPATH=compat-tests, and iptables, etcd, kube-apiserver, kube-controller-manager, kubectl and helm on the path. DIRECTORY must not exist.
 Everything runs in new namespaces, without a route to the outside, and ends with the command. Pods run only in the Kubernetes
 namespace `default` (see kubelet.py). From another terminal, use `DIRECTORY/enter COMMAND...`.
 """
@@ -11,10 +11,11 @@ import shlex
 import shutil
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 from kubelet import HOST, TOKEN, Api, Kubelet, shell
+
+from harness import Process
 
 # There is no container runtime to stream from, so this script handles `kubectl exec POD -- COMMAND`.
 KUBECTL = """#!/bin/bash
@@ -24,9 +25,8 @@ exec sh "{work}/pods/${{pod:?no such pod}}.sh" "${{@:2}}"
 """
 
 
-def start(line: str) -> None:
-    with Path(line.split()[0] + ".log").open("w") as log:
-        subprocess.Popen(line.split(), stdout=log, stderr=log)
+def start(line: str) -> Process:
+    return Process(line.split(), Path(line.split()[0] + ".log"), os.environ)
 
 
 def write_script(path: str, text: str) -> None:
@@ -47,13 +47,11 @@ def start_control_plane() -> None:
     }
     Path("kubeconfig").write_text(json.dumps(config))
     start("etcd --data-dir /run/etcd")
-    start(f"""kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address {HOST} --cert-dir certificates --token-auth-file tokens
+    server = start(f"""kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address {HOST} --cert-dir certificates --token-auth-file tokens
         --service-cluster-ip-range 10.97.0.0/24 --service-account-issuer https://kubernetes.default.svc --service-account-key-file accounts.key
         --service-account-signing-key-file accounts.key --kubelet-preferred-address-types InternalIP""")
-    deadline = time.monotonic() + 300
-    while not Path("certificates/apiserver.crt").exists() or subprocess.run(["kubectl", "get", "--raw", "/readyz"], capture_output=True, check=False).returncode:
-        assert time.monotonic() < deadline, "the API server did not start; see kube-apiserver.log"
-        time.sleep(2)
+    certificate, probe = Path("certificates/apiserver.crt"), ["kubectl", "get", "--raw", "/readyz"]
+    server.ready_when(lambda: certificate.exists() and subprocess.run(probe, capture_output=True, check=False).returncode == 0, interval=2)
     start("""kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0
         --controllers statefulset,job,garbagecollector,pvc-protection,serviceaccount,disruption""")
     api, metadata = Api(), {"name": "standard", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}
