@@ -80,7 +80,8 @@ fn verify_finds_a_damaged_file_and_repair_uses_its_mirror_copy() {
     let damaged = runs.rfind(is_run).unwrap();
     flip(&damaged, 40);
     let name = damaged.file_name().unwrap().to_str().unwrap();
-    let (code, _) = fails(dir, &["verify", "--deep"]);
+    let (code, advice) = fails(dir, &["verify", "--deep"]);
+    assert!(advice.contains("minikv repair"), "{advice}");
     let report = json(dir, &["repair"]);
     assert_eq!(code, 1);
     assert!(
@@ -126,6 +127,11 @@ fn verify_names_the_damaged_object() {
     assert!(
         said.contains("demo/a.jpg") && !said.contains("b.jpg"),
         "{said}"
+    );
+    let advice = text(&report.stderr);
+    assert!(
+        advice.contains("restore it from a backup") && !advice.contains("minikv repair"),
+        "{advice}"
     );
     // Now it is known.
     let report = json(dir, &["verify"]);

@@ -84,9 +84,24 @@ pub async fn verify(args: VerifyArgs, output: Output) -> Result<(), Failure> {
         0 => Ok(()),
         count => {
             let what = format!("{count} damaged or missing, see above");
-            Err(Failure::new(Exit::Failure, what).fix(fix))
+            Err(Failure::new(Exit::Failure, what).fix(distinct_fixes(&done, fix).join("\n")))
         }
     }
+}
+
+/// The server's advice for the damage that remains, and `usual` where it gives none.
+fn distinct_fixes<'a>(done: &'a Upkeep, usual: &'a str) -> Vec<&'a str> {
+    let mut fixes = Vec::new();
+    for damage in done.damage.iter().filter(|damage| !damage.repaired) {
+        let fix = damage.fix.as_deref().unwrap_or(usual);
+        if !fixes.contains(&fix) {
+            fixes.push(fix);
+        }
+    }
+    if fixes.is_empty() {
+        fixes.push(usual);
+    }
+    fixes
 }
 
 pub async fn repair(args: RepairArgs, output: Output) -> Result<(), Failure> {

@@ -111,15 +111,22 @@ impl InspectionResult {
 impl Node {
     pub(super) async fn verify(&self, run: &UpkeepProgress, deep: bool) -> Result<(), KvError> {
         let inspected = self.inspect(run, deep).await?;
+        let may_return = !inspected.found.is_empty() && self.may_have_offline_drive().await;
         let mut damage = Vec::new();
         for found in inspected.found {
             // Background work may have repaired it by now.
             let repaired = self.is_repaired(&found.subject).await;
+            // Reads have already tried mirror copies and parity, so only another node could help.
+            let is_data = matches!(
+                found.subject,
+                DamageSubject::Content { .. } | DamageSubject::Segment(..)
+            );
+            let is_beyond_repair = is_data && !repaired && self.transport.is_none();
             damage.push(DamageReport {
                 what: found.what,
                 object: found.object,
                 repaired,
-                fix: None,
+                fix: is_beyond_repair.then(|| self.advice(&found.subject, may_return)),
             });
         }
         run.note(|report| report.damage = damage);

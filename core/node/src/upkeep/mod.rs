@@ -86,7 +86,7 @@ pub struct DamageReport {
     pub object: Option<String>,
     /// Whether the data is intact again or no longer needed.
     pub repaired: bool,
-    /// What to do about it, if it could not be repaired.
+    /// What to do about it, if a repair cannot fix it.
     pub fix: Option<String>,
 }
 

@@ -64,10 +64,7 @@ impl Node {
             }
             clock::sleep(CHECK_INTERVAL).await;
         }
-        let may_return = match self.drive_topology().await {
-            Ok(topology) => topology.is_some_and(|topology| has_offline_drive(&topology)),
-            Err(_) => true,
-        };
+        let may_return = self.may_have_offline_drive().await;
         let reports = inspected.found.into_iter().zip(repaired);
         let reports = reports.map(|(found, repaired)| DamageReport {
             fix: (!repaired).then(|| self.advice(&found.subject, may_return)),
@@ -78,6 +75,13 @@ impl Node {
         let damage = reports.collect();
         run.note(|report| report.damage = damage);
         Ok(())
+    }
+
+    pub(super) async fn may_have_offline_drive(&self) -> bool {
+        match self.drive_topology().await {
+            Ok(topology) => topology.is_some_and(|topology| has_offline_drive(&topology)),
+            Err(_) => true,
+        }
     }
 
     /// Whether waiting may help.
@@ -97,7 +101,7 @@ impl Node {
 
     /// What an operator can do about something that could not be repaired. `may_return`: an offline
     /// drive may hold data that is missing.
-    fn advice(&self, about: &DamageSubject, may_return: bool) -> String {
+    pub(super) fn advice(&self, about: &DamageSubject, may_return: bool) -> String {
         let give_up = "write the object again, restore it from a backup, or delete it";
         let ask_others = "check that all nodes are running (`minikv cluster status`), then run `minikv repair` again";
         let recover = |group: GroupId| {

@@ -51,7 +51,7 @@ pub struct Damage {
     pub object: Option<String>,
     /// The item is intact again, or is no longer needed.
     pub repaired: bool,
-    /// What to do if `repair` could not fix it.
+    /// What to do if `repair` cannot fix it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
 }
