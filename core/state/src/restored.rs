@@ -18,7 +18,7 @@ use prost::Message;
 use super::form_group::{COUNTER_JUMP, SEQ_JUMP};
 use super::keys::{self, KeyRange};
 use super::read;
-use super::write_set::decode;
+use super::write_set::{damaged, decode};
 
 /// An ancestor's row is in the table of backups, under this prefix and its ID.
 const ANCESTOR_TABLE: u8 = 12;
@@ -72,11 +72,15 @@ impl NewCluster {
         if is_of_old_nodes {
             Ok(None)
         } else if *key == keys::the_group() {
-            changed(key, row, |group: &mut row::Group| group.incarnation += 1)
+            changed(key, row, |group: &mut row::Group| {
+                group.incarnation = group.incarnation.checked_add(1)?;
+                Some(())
+            })
         } else if is_in(keys::vshards()) {
             changed(key, row, |of: &mut row::Vshard| {
-                of.seq_base += SEQ_JUMP;
+                of.seq_base = of.seq_base.checked_add(SEQ_JUMP)?;
                 of.packing = false;
+                Some(())
             })
         } else if *key == keys::members() {
             changed(key, row, |all: &mut row::Members| {
@@ -85,23 +89,28 @@ impl NewCluster {
                     role: row::MemberRole::Member as i32,
                     since_index: 1,
                 }];
+                Some(())
             })
         } else if *key == keys::cluster() {
             changed(key, row, |cluster: &mut row::Cluster| {
                 cluster.id = Bytes::copy_from_slice(&self.id.to_be_bytes());
+                Some(())
             })
         } else if *key == keys::counters() {
             changed(key, row, |next: &mut row::Counters| {
-                next.bucket += COUNTER_JUMP;
-                next.tenant += COUNTER_JUMP;
+                next.bucket = next.bucket.checked_add(COUNTER_JUMP)?;
+                next.tenant = next.tenant.checked_add(COUNTER_JUMP)?;
+                Some(())
             })
         } else if *key == keys::identity() {
             changed(key, row, |of: &mut row::Identity| {
-                of.revision += COUNTER_JUMP
+                of.revision = of.revision.checked_add(COUNTER_JUMP)?;
+                Some(())
             })
         } else if is_in(keys::placements()) {
             changed(key, row, |of: &mut row::Placement| {
-                of.nodes = vec![self.node.0]
+                of.nodes = vec![self.node.0];
+                Some(())
             })
         } else {
             Ok(Some(row))
@@ -143,12 +152,58 @@ pub enum RowState {
     Rewritten,
 }
 
+/// `change` returns `None` if a counter would overflow.
 fn changed<M: Message + Default>(
     key: &Bytes,
     row: Bytes,
-    change: impl FnOnce(&mut M),
+    change: impl FnOnce(&mut M) -> Option<()>,
 ) -> Result<Option<Bytes>, EngineError> {
     let mut message = decode(key, row)?;
-    change(&mut message);
+    change(&mut message).ok_or_else(|| damaged(key, "a counter is out of range"))?;
     Ok(Some(message.encode_to_vec().into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use minikv_base::ids::VShard;
+
+    use super::*;
+
+    #[test]
+    fn counter_that_would_overflow_is_damage() {
+        let cluster = NewCluster {
+            id: 1,
+            node: NodeId(1),
+            now_ms: 0,
+        };
+        let counters = |bucket, tenant| {
+            row::Counters {
+                bucket,
+                tenant,
+                node: 1,
+            }
+            .encode_to_vec()
+        };
+        let group = row::Group {
+            incarnation: u32::MAX,
+            ..row::Group::default()
+        };
+        let vshard = row::Vshard {
+            seq_base: u64::MAX,
+            ..row::Vshard::default()
+        };
+        for (key, row) in [
+            (keys::the_group(), group.encode_to_vec()),
+            (keys::vshard(VShard(0)), vshard.encode_to_vec()),
+            (keys::counters(), counters(u64::MAX, 1)),
+            (keys::counters(), counters(1, u64::MAX)),
+            (
+                keys::identity(),
+                row::Identity { revision: u64::MAX }.encode_to_vec(),
+            ),
+        ] {
+            let error = cluster.row(&key, row.into()).unwrap_err();
+            assert!(error.to_string().contains("out of range"), "{error}");
+        }
+    }
 }

@@ -66,11 +66,7 @@ impl Content {
             Some(Kind::Chunks(run)) => Content::Chunks(ChunkRun::of_row(run)?),
             Some(Kind::Upload(upload)) => Content::Upload {
                 upload: UploadId::of_name(upload_name(&upload.upload)?),
-                parts: upload
-                    .parts
-                    .iter()
-                    .map(|range| (range.first, range.last))
-                    .collect(),
+                parts: part_ranges(&upload.parts)?,
             },
         })
     }
@@ -84,6 +80,19 @@ impl Content {
             _ => 0,
         }
     }
+}
+
+/// Ranges must ascend, and a part's number has 16 bits in its key.
+fn part_ranges(ranges: &[row::PartRange]) -> Result<Vec<(u32, u32)>, Malformed> {
+    let mut next = 0;
+    let checked = ranges.iter().map(|&row::PartRange { first, last }| {
+        if first < next || last < first || last > u32::from(u16::MAX) {
+            return Err(Malformed("ranges of parts"));
+        }
+        next = last + 1;
+        Ok((first, last))
+    });
+    checked.collect()
 }
 
 impl ChunkRun {
@@ -174,4 +183,32 @@ pub fn vshard_of(vshard: u32) -> Result<VShard, Malformed> {
 /// See `UploadId::of_name`.
 pub fn upload_name(name: &[u8]) -> Result<[u8; 16], Malformed> {
     name.try_into().map_err(|_| Malformed("upload name"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn part_count(ranges: &[(u32, u32)]) -> Result<u32, Malformed> {
+        let parts = ranges
+            .iter()
+            .map(|&(first, last)| row::PartRange { first, last });
+        let upload = row::UploadContent {
+            upload: vec![0; 16].into(),
+            parts: parts.collect(),
+        };
+        let content = row::Content {
+            kind: Some(row::content::Kind::Upload(upload)),
+            shared: false,
+        };
+        Content::of_row(Some(&content)).map(|content| content.part_count())
+    }
+
+    #[test]
+    fn impossible_ranges_of_parts_are_rejected() {
+        assert_eq!(part_count(&[(1, 3), (4, 4), (7, 10_000)]), Ok(9998));
+        for ranges in [&[(2, 1)][..], &[(0, u32::MAX)], &[(1, 5), (5, 6)]] {
+            assert_eq!(part_count(ranges), Err(Malformed("ranges of parts")));
+        }
+    }
 }

@@ -44,9 +44,10 @@ fn feed(view: &dyn View) -> Result<Option<(row::Feed, FeedPosition)>, EngineErro
     let Some(feed) = row::<row::Feed>(view, &keys::feed())? else {
         return Ok(None);
     };
+    let too_large = || crate::write_set::damaged(&keys::feed(), "index of the newest change");
     let end = FeedPosition {
         incarnation: incarnation(view)?.unwrap_or_default(),
-        index: feed.newest + 1,
+        index: feed.newest.checked_add(1).ok_or_else(too_large)?,
         ordinal: 0,
     };
     Ok(Some((feed, end)))

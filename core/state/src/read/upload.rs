@@ -196,9 +196,11 @@ pub fn part_contents(
     range: &std::ops::Range<u64>,
 ) -> Result<Vec<PartContent>, EngineError> {
     let mut found = Vec::new();
-    let mut offset = 0;
+    let mut offset = 0u64;
     each_listed(view, vshard, id, listed, |key, number, part| {
-        let end = offset + part.size;
+        let end = offset
+            .checked_add(part.size)
+            .ok_or_else(|| damaged(key, "size of a part"))?;
         if offset < range.end && range.start < end {
             let content = sound(key, Content::of_row(part.content.as_ref()))?;
             found.push(PartContent {
