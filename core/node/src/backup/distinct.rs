@@ -30,7 +30,7 @@ impl DistinctBytes {
         if self.seen.contains(&hash) {
             return;
         }
-        self.sum += len;
+        self.sum = self.sum.saturating_add(len);
         if self.seen.len() < MAX_REMEMBERED {
             self.seen.insert(hash);
         }
@@ -38,5 +38,18 @@ impl DistinctBytes {
 
     pub fn sum(&self) -> u64 {
         self.sum
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn impossible_sizes_do_not_wrap_around_to_a_sum_that_fits() {
+        let mut bytes = DistinctBytes::default();
+        bytes.add(0, "a", u64::MAX);
+        bytes.add(0, "b", 2);
+        assert_eq!(bytes.sum(), u64::MAX);
     }
 }

@@ -16,6 +16,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::DistinctBytes;
 
+/// Limits the memory for a run's items. The largest object or part has 81,920 of the smallest frames.
+const MAX_FRAMES: u64 = 1 << 20;
+const MAX_FRAME_BYTES: u32 = 1 << 20;
+
 /// A payload or frame that a row references.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct BackupItemRef {
@@ -38,6 +42,19 @@ pub fn spaces_of(group: GroupId, data_groups: u16) -> Vec<u16> {
 
 pub(super) fn space_of(row: &Row) -> Option<u16> {
     row.key.first_chunk::<2>().copied().map(u16::from_be_bytes)
+}
+
+fn check_frame_count(run: &ChunkRun) -> Result<(), EngineError> {
+    let frames = run
+        .len
+        .div_ceil(run.chunk_size.clamp(1, MAX_FRAME_BYTES).into());
+    if frames <= MAX_FRAMES {
+        return Ok(());
+    }
+    Err(EngineError::Damaged {
+        file: "the row of an object".to_owned(),
+        what: format!("its data has {frames} frames, but the limit is {MAX_FRAMES}"),
+    })
 }
 
 /// The bytes that a backup's rows refer to.
@@ -78,7 +95,10 @@ pub fn needed_by(row: &Row) -> Result<Vec<BackupItemRef>, EngineError> {
         };
         match &stored.content {
             Content::Inline { payload, .. } => needed.push(of(LogItem::Payload(*payload))),
-            Content::Chunks(run) => needed.extend(items_of(run).map(of)),
+            Content::Chunks(run) => {
+                check_frame_count(run)?;
+                needed.extend(items_of(run).map(of));
+            }
             Content::Empty | Content::Upload { .. } => {}
         }
     }
@@ -95,6 +115,7 @@ pub(super) fn runs_of(rows: &[Row]) -> Result<BTreeMap<StageId, (Bytes, ChunkRun
     let mut runs = BTreeMap::new();
     for Row { key, row } in rows {
         if let Some(Content::Chunks(run)) = read::final_content_of_row(key, row.clone())? {
+            check_frame_count(&run)?;
             runs.insert(run.stage, (key.clone(), run));
         }
     }
@@ -113,4 +134,43 @@ pub(super) fn inline_of(rows: &[Row]) -> Result<BTreeMap<PayloadId, (Bytes, u64)
         }
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use minikv_base::ids::VShard;
+    use minikv_proto::row;
+    use prost::Message;
+
+    use super::*;
+
+    fn part(chunk_size: u32, len: u64) -> Row {
+        let run = row::ChunkRun {
+            stage: Some(row::StageName::default()),
+            chunk_size,
+            len,
+            ..row::ChunkRun::default()
+        };
+        let content = row::Content {
+            kind: Some(row::content::Kind::Chunks(run)),
+            shared: false,
+        };
+        let part = row::Part {
+            content: Some(content),
+            ..row::Part::default()
+        };
+        Row {
+            key: keys::part(VShard(0), &[0; 16], 1),
+            row: part.encode_to_vec().into(),
+        }
+    }
+
+    #[test]
+    fn run_with_an_impossible_number_of_frames_is_rejected() {
+        assert_eq!(needed_by(&part(64 << 10, 5 << 30)).unwrap().len(), 81_920);
+        for row in [part(1, MAX_FRAMES + 1), part(4 << 20, (1 << 40) + 1)] {
+            assert!(needed_by(&row).is_err());
+            assert!(runs_of(&[row]).is_err());
+        }
+    }
 }

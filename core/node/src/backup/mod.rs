@@ -38,4 +38,4 @@ pub use pieces::{PayloadPiece, live_items_of};
 pub use point_in_time::BackupPoint;
 pub use renewal::HoldRenewal;
 pub(super) use restore::{MARKER as RESTORE_MARKER, start_log_after, write_items};
-pub use restore::{Restore, RestoreError};
+pub use restore::{Restore, RestoreError, check_groups};

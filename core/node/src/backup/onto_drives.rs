@@ -79,7 +79,10 @@ impl RestoreOntoDrives {
         };
         let drives = &node.options.drives;
         // A mirror shares its drives with the packs, whose overhead is at most about 2.
-        let shared = drives.mirror.as_ref().map_or(0, |_| 2 * run_bytes);
+        let shared = drives
+            .mirror
+            .as_ref()
+            .map_or(0, |_| run_bytes.saturating_mul(2));
         let shared = shared / drives.paths.len().max(1) as u64;
         let spare = node.log.room().spare().saturating_sub(shared);
         let restore = RestoreOntoDrives {

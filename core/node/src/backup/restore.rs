@@ -235,6 +235,25 @@ fn files_in(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
     Ok(files.map(|entry| (entry.path, entry.is_dir)).collect())
 }
 
+/// Fails unless these are all groups of a store, in ascending order, and their logs can continue.
+pub fn check_groups(groups: &[GroupAt]) -> Result<(), RestoreError> {
+    let in_order = (0..=256).zip(groups).take_while(|(n, at)| at.group == *n);
+    let count = in_order.count();
+    if count < groups.len().max(2) {
+        return Err(RestoreError::OtherRows(count as u32));
+    }
+    match groups
+        .iter()
+        .find(|at| at.term.max(at.index) > u64::MAX / 2)
+    {
+        Some(at) => Err(RestoreError::Engine(EngineError::Damaged {
+            file: format!("the log position of group {}", at.group),
+            what: format!("term {} or index {} is out of range", at.term, at.index),
+        })),
+        None => Ok(()),
+    }
+}
+
 impl Restore {
     /// Begins a restore. `groups` must list all groups, in ascending order.
     pub async fn begin(
@@ -246,12 +265,8 @@ impl Restore {
         if version > options.newest_version {
             return Err(RestoreError::Newer(version));
         }
-        let in_order = (0..=256).zip(&groups).take_while(|(n, at)| at.group == *n);
-        let count = in_order.count();
-        if count < groups.len().max(2) {
-            return Err(RestoreError::OtherRows(count as u32));
-        }
-        let identity = identity::draw(count as u16 - 1, None, &[]);
+        check_groups(&groups)?;
+        let identity = identity::draw(groups.len() as u16 - 1, None, &[]);
         let claim = Claim::take(env.disk.clone(), &options, identity.cluster).await?;
         let storage = match open_storage(&env, &options).await {
             Ok(storage) => storage,
@@ -487,7 +502,11 @@ async fn open_storage(env: &Env, options: &NodeOptions) -> Result<Storage, Resto
 
 pub(super) fn check_room(storage: &Storage, dir: &Path, bytes: u64) -> Result<(), RestoreError> {
     let room = storage.log.measure_room()?;
-    match (room.soft_mark + bytes).saturating_sub(room.free) {
+    match room
+        .soft_mark
+        .saturating_add(bytes)
+        .saturating_sub(room.free)
+    {
         0 => Ok(()),
         needed => Err(RestoreError::NoRoom {
             dir: dir.to_owned(),

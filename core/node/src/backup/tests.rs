@@ -390,6 +390,23 @@ fn backup_with_a_missing_row_is_not_restored() {
 }
 
 #[test]
+fn impossible_log_position_or_size_is_not_restored() {
+    run(1, async {
+        let (node, _) = one_object().await;
+        let backup = read_all(&node, node.begin_backup().await.unwrap()).await;
+        for position in [(u64::MAX, 1), (1, u64::MAX)] {
+            let mut backup = backup.clone();
+            let at = &mut backup.moment.groups[1];
+            (at.term, at.index) = position;
+            let error = filled(backup, &disk(2)).await.err().unwrap();
+            assert!(error.to_string().contains("out of range"), "{error}");
+        }
+        let room = filled(backup, &disk(2)).await.unwrap().check_room(u64::MAX);
+        assert!(matches!(room, Err(RestoreError::NoRoom { .. })));
+    });
+}
+
+#[test]
 fn partial_restore_is_never_served_and_can_be_repeated() {
     run(1, async {
         let (node, bucket) = one_object().await;

@@ -142,7 +142,7 @@ impl Manifest {
         struct Head {
             format: u32,
         }
-        let json = decompress(file, bytes)?;
+        let json = decompress(file, bytes, MAX_FILE_BYTES)?;
         // The cause is omitted because it may quote a key.
         let unreadable = |_| damaged(file, "is not a valid manifest");
         let Head { format } = serde_json::from_slice(&json).map_err(unreadable)?;
@@ -155,6 +155,13 @@ impl Manifest {
         let manifest: Manifest = serde_json::from_slice(&json).map_err(unreadable)?;
         if !manifest.files().all(|(file, _)| is_data(file)) {
             return Err(damaged(file, "references files outside the backup"));
+        }
+        let mut counts = manifest
+            .pages
+            .iter()
+            .flat_map(|page| [page.bytes, page.lost]);
+        if counts.try_fold(0, u64::checked_add).is_none() {
+            return Err(damaged(file, "has sizes that are out of range"));
         }
         Ok(manifest)
     }
@@ -239,11 +246,14 @@ pub fn compress(plain: &[u8]) -> Result<Bytes, Failure> {
     Ok(packed.into())
 }
 
-pub fn decompress(file: &str, packed: &[u8]) -> Result<Bytes, Failure> {
+pub fn decompress(file: &str, packed: &[u8], limit: u64) -> Result<Bytes, Failure> {
     let mut plain = Vec::new();
     zstd::Decoder::new(packed)
-        .and_then(|decoder| decoder.take(MAX_FILE_BYTES).read_to_end(&mut plain))
+        .and_then(|decoder| decoder.take(limit + 1).read_to_end(&mut plain))
         .map_err(|cause| damaged(file, format!("is damaged: {cause}")))?;
+    if plain.len() as u64 > limit {
+        return Err(damaged(file, format!("expands to over {limit} bytes")));
+    }
     Ok(plain.into())
 }
 
@@ -278,5 +288,13 @@ mod tests {
         ] {
             assert!(!is_data(other), "{other}");
         }
+    }
+
+    #[test]
+    fn file_that_expands_beyond_its_limit_is_damaged() {
+        let packed = compress(&[0; 100]).unwrap();
+        assert_eq!(decompress("file", &packed, 100).unwrap().len(), 100);
+        let failure = decompress("file", &packed, 99).unwrap_err();
+        assert!(failure.what.contains("expands to over 99"), "{failure:?}");
     }
 }

@@ -19,6 +19,8 @@ use crate::exit::Failure;
 
 /// Number of files read concurrently.
 const READ_AHEAD: usize = 4;
+/// A page has about a MiB of rows, and some 50 bytes for each of their items.
+const MAX_PAGE_BYTES: u64 = 256 << 20;
 
 pub fn sha256(bytes: &[u8]) -> String {
     hex(&Sha256::digest(bytes))
@@ -36,13 +38,18 @@ pub async fn read(place: &BackupDestination, named: &PageFile) -> Result<Page, F
     if sha256(&bytes) != named.sha256 {
         return Err(damaged(file, "does not match its checksum"));
     }
+    decode(decompress(file, &bytes, MAX_PAGE_BYTES)?)
+        .ok_or_else(|| damaged(file, "is not a valid page"))
+}
+
+pub fn decode(bytes: Bytes) -> Option<Page> {
     let is_sound = |page: &Page| {
         let has_pack = |item: &Packed| (item.pack as usize) < page.packs.len();
-        page.items.iter().all(has_pack) && page.packs.iter().all(|pack| is_data(&pack.file))
+        page.items.iter().all(has_pack)
+            && page.packs.iter().all(|pack| is_data(&pack.file))
+            && page.rows.is_sorted_by(|one, next| one.key < next.key)
     };
-    let page = Page::decode(decompress(file, &bytes)?).ok();
-    page.filter(is_sound)
-        .ok_or_else(|| damaged(file, "is not a valid page"))
+    Page::decode(bytes).ok().filter(is_sound)
 }
 
 pub fn read_all<'a>(

@@ -291,7 +291,7 @@ impl BackupReader {
                 for name in frame_names(run) {
                     let item = find_item(&page, &name)?;
                     extents.push(extent(item, position));
-                    position += u64::from(item.len);
+                    position = position.saturating_add(item.len.into());
                 }
             }
             Content::Empty | Content::Upload { .. } => {}
@@ -441,7 +441,7 @@ impl StoredData<'_> {
         }
         let passed = self
             .extents
-            .partition_point(|extent| extent.position + extent.len <= range.start);
+            .partition_point(|extent| extent.position.saturating_add(extent.len) <= range.start);
         let rest = &self.extents[passed..];
         let first = rest.first().ok_or_else(short)?;
         let (mut count, mut len) = (1, first.len);

@@ -77,7 +77,7 @@ impl PackIndex {
 
     pub fn page(&self) -> Result<Page, Failure> {
         let bytes = BASE64.decode(&self.page).ok();
-        let page = bytes.and_then(|bytes| Page::decode(bytes.as_slice()).ok());
+        let page = bytes.and_then(|bytes| super::page::decode(bytes.into()));
         page.ok_or_else(|| damaged(&self.file, "has an invalid index, and is copied again"))
     }
 }

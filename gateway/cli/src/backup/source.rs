@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
-use minikv_admin::http::backups::{BackedUpGroup, BackupBegun, ROUTE};
+use minikv_admin::http::backups::{BackedUpGroup, BackedUpStore, BackupBegun, ROUTE};
 use minikv_base::env::task;
-use minikv_node::backup::PayloadPiece;
+use minikv_node::backup::{PayloadPiece, check_groups};
 use minikv_proto::backup::{Answer, Item, Read};
 use minikv_service::tenancy::bandwidth::Bandwidth;
 use minikv_state::entry::crc64;
 use prost::Message;
 
+use super::manifest::check_version;
+use super::restore::groups_of;
 use crate::client::body::CallBody;
 use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
@@ -38,8 +40,18 @@ fn changed_on_its_way() -> Failure {
     )
 }
 
+/// Fails unless a backup of the store that the server describes could be restored.
+pub fn check_store(store: &BackedUpStore) -> Result<(), Failure> {
+    check_version(store)?;
+    let groups = groups_of(store).and_then(|groups| check_groups(&groups));
+    groups.map_err(|why| {
+        let what = format!("the server sent an invalid list of groups: {why}");
+        Failure::new(Exit::Failure, what)
+    })
+}
+
 /// Also verifies the checksums of the items.
-fn decode(frames: &[Bytes]) -> Result<Answer, Failure> {
+pub fn decode(frames: &[Bytes]) -> Result<Answer, Failure> {
     let bytes: Vec<u8> = frames.concat();
     let is_intact = |item: &Item| item.bytes.as_deref().map_or(0, crc64) == item.crc64;
     let answer = Answer::decode(Bytes::from(bytes)).ok();

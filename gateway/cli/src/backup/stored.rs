@@ -108,9 +108,10 @@ impl StoredItems {
             name: piece.payload_name(),
             stamp: item.stamp,
         })?;
-        (piece.offset.saturating_add(piece.len) <= whole.len).then(|| ItemLocation {
+        let offset = whole.offset.checked_add(piece.offset)?;
+        (piece.offset.checked_add(piece.len)? <= whole.len).then(|| ItemLocation {
             pack: whole.pack.clone(),
-            offset: whole.offset + piece.offset,
+            offset,
             len: piece.len,
             crc64: piece.crc64,
         })

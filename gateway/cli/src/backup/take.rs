@@ -29,7 +29,7 @@ use super::destination::{BackupDestination, BackupStorage, Files, damaged, is_da
 use super::manifest::{self, DATA, FINISHED, Manifest, PageFile, UNFINISHED};
 use super::pack_buffers::PackBuffers;
 use super::resume::{self, MIN_PACK_BYTES, PACK_TIME, PackIndex, ResumeState};
-use super::source::BackupSource;
+use super::source::{BackupSource, check_store};
 use super::space;
 use crate::client::CliClient;
 use crate::exit::Failure;
@@ -89,7 +89,7 @@ pub async fn run(
     output: Output,
 ) -> Result<FinishedBackup, Failure> {
     let source = BackupSource::begin(client, bandwidth).await?;
-    let mut prepared = manifest::check_version(&source.begun.store);
+    let mut prepared = check_store(&source.begun.store);
     if prepared.is_ok() && is_new {
         prepared = place.create().await;
     }

@@ -82,7 +82,8 @@ impl<'a> BackupExport<'a> {
                     super::list(&objects, self.output)?;
                     continue;
                 };
-                bar.inc_length(objects.iter().map(|object| object.size).sum());
+                let sizes = objects.iter().map(|object| object.size);
+                bar.inc_length(sizes.fold(0, u64::saturating_add));
                 let bar = &bar;
                 let writes = objects
                     .iter()
