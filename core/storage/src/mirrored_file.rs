@@ -116,10 +116,10 @@ impl MirroredFile {
         body: &[u8],
         check: &(dyn Fn() -> io::Result<()> + Sync),
     ) -> io::Result<()> {
-        assert!(
-            body.len() <= MAX_BODY,
-            "mirrored file exceeds the maximum body size"
-        );
+        if body.len() > MAX_BODY {
+            let what = format!("{} would exceed {MAX_BODY} bytes", self.name);
+            return Err(io::Error::other(what));
+        }
         let bytes = self.encode(format, body);
         let [first, second] = self.paths();
         for (path, other) in [(&first, &second), (&second, &first)] {

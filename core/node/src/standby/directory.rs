@@ -76,6 +76,7 @@ impl Standby {
         {
             return Err(StandbyError::Newer(ClusterVersion(round.cluster_version)));
         }
+        marker::check(&marker)?;
         // After a kill, what was read may be in one copy only, and not yet durable.
         marker::write(disk, dir, &marker).await?;
         make_inner_directories(disk, dir).await?;

@@ -20,7 +20,7 @@ use minikv_storage::engine::{Engine, EngineBatch};
 use prost::Message;
 
 use super::directory::remove_if_present;
-use super::{Standby, StandbyError};
+use super::{PrimaryError, Standby, StandbyError};
 use crate::backup::RestoreError;
 
 const FILE: &str = "minikv-standby.journal";
@@ -74,15 +74,15 @@ fn read_record(file: &dyn File, offset: &mut u64) -> io::Result<JournalRecord> {
     Ok(record)
 }
 
-fn encode(record: &JournalRecord) -> [Bytes; 2] {
+fn encode(record: &JournalRecord) -> Result<[Bytes; 2], PrimaryError> {
     let (mut header, body) = (Vec::new(), record.encode_to_vec());
-    assert!(
-        body.len() <= MAX_RECORD_LEN,
-        "a journal record is too long to be read back"
-    );
+    if body.len() > MAX_RECORD_LEN {
+        let what = "the primary's rows are too large for a journal record";
+        return Err(PrimaryError(what.to_owned()));
+    }
     header.put_u32(body.len() as u32);
     header.put_u64(crc64(&body));
-    [header.into(), body.into()]
+    Ok([header.into(), body.into()])
 }
 
 pub(super) fn batch_of(changes: Vec<Change>) -> EngineBatch {
@@ -124,7 +124,7 @@ impl Standby {
         record: &mut JournalRecord,
     ) -> Result<(), StandbyError> {
         if !record.rows.is_empty() || !record.references.is_empty() {
-            let parts = encode(record);
+            let parts = encode(record)?;
             let end = journal.len + (HEADER_LEN + parts[1].len()) as u64;
             self.check_space_to_apply(end)?;
             for file in &journal.copies {
@@ -194,6 +194,14 @@ impl Standby {
         while let Some(record) = journal.read(&mut offset)? {
             let unknown = || StandbyError::Damaged(format!("{FILE} names an unknown group"));
             let rows = self.groups.get(record.group as usize).ok_or_else(unknown)?;
+            if !record
+                .references
+                .iter()
+                .all(|it| self.is_index_key(&it.key))
+            {
+                let what = format!("{FILE} has an invalid reference");
+                return Err(StandbyError::Damaged(what));
+            }
             rows.write(batch_of(record.rows))?;
             self.references.0.write(batch_of(record.references))?;
             self.end_page().await?;
@@ -249,7 +257,7 @@ mod tests {
             }],
             references: vec![reference(&item, b"key", false), missing(&item, true)],
         };
-        assert_eq!(encode(&record).concat(), GOLDEN);
+        assert_eq!(encode(&record).unwrap().concat(), GOLDEN);
         assert_eq!(read(GOLDEN).unwrap(), Some(record));
     }
 
@@ -263,5 +271,18 @@ mod tests {
                 "byte {at}"
             );
         }
+    }
+
+    #[test]
+    fn record_that_could_not_be_read_back_is_an_error() {
+        let row = Change {
+            key: "key".into(),
+            row: Some(vec![0; MAX_RECORD_LEN].into()),
+        };
+        let record = JournalRecord {
+            rows: vec![row],
+            ..JournalRecord::default()
+        };
+        assert!(encode(&record).is_err());
     }
 }

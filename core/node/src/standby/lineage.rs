@@ -15,7 +15,7 @@ use prost::Message;
 use super::marker::{cluster_id, shortened};
 use super::primary::{HeldGroup, in_time};
 use super::{Primary, PrimaryError, Standby, StandbyError};
-use crate::backup::BackupPoint;
+use crate::backup::{BackupPoint, check_groups};
 
 impl Standby {
     /// Updates the marker, which the caller saves whatever the outcome.
@@ -80,10 +80,7 @@ async fn incarnations(
     primary: &dyn Primary,
     point: &BackupPoint,
 ) -> Result<Vec<u32>, PrimaryError> {
-    let count = point.groups.len() as u32;
-    if !(2..=257).contains(&count) || !point.groups.iter().map(|at| at.group).eq(0..count) {
-        return Err(PrimaryError::corrupt());
-    }
+    check_groups(&point.groups).map_err(|_| PrimaryError::corrupt())?;
     let mut incarnations = Vec::new();
     for held in HeldGroup::all(primary, point) {
         let read = Read {

@@ -13,6 +13,7 @@ use minikv_storage::mirrored_file::{MirroredFile, MirroredRead};
 use prost::Message;
 
 use super::StandbyError;
+use crate::backup::check_groups;
 
 pub(super) const COPIES: [&str; 2] = ["minikv-standby", "minikv-standby.twin"];
 pub(super) const DRAFT: &str = "minikv-standby.new";
@@ -55,6 +56,21 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Marker>, Standb
     marker
         .map(Some)
         .map_err(|error| StandbyError::Damaged(format!("{file}: {error}")))
+}
+
+/// Fails for values that no follower writes.
+pub(super) fn check(marker: &Marker) -> Result<(), StandbyError> {
+    let groups = marker.incarnations.len();
+    let is_valid = marker.round.as_ref().map_or(groups <= 257, |round| {
+        round.number <= u64::MAX / 2
+            && round.groups.len() == groups
+            && check_groups(&round.groups).is_ok()
+    });
+    if is_valid {
+        return Ok(());
+    }
+    let what = format!("{} has invalid groups or an invalid round", COPIES[0]);
+    Err(StandbyError::Damaged(what))
 }
 
 pub(super) async fn write(disk: &dyn Disk, dir: &Path, marker: &Marker) -> io::Result<()> {
@@ -195,6 +211,46 @@ mod tests {
             let written = disk.contents(dir.join(COPIES[0])).unwrap();
             assert_eq!(written[..], include_bytes!("golden/marker_v2")[..]);
             assert_eq!(read(&disk, dir).unwrap(), Some(marker));
+        });
+    }
+
+    #[test]
+    fn impossible_groups_and_rounds_are_rejected() {
+        let is_valid = |incarnations: usize, groups: &[u32], number: u64| {
+            let groups = groups.iter().map(|&group| GroupAt {
+                group,
+                ..GroupAt::default()
+            });
+            let round = Round {
+                number,
+                groups: groups.collect(),
+                ..Round::default()
+            };
+            let marker = Marker {
+                incarnations: vec![1; incarnations],
+                round: (number > 0).then_some(round),
+                ..Marker::default()
+            };
+            check(&marker).is_ok()
+        };
+        assert!(is_valid(0, &[], 0) && is_valid(257, &[], 0) && is_valid(2, &[0, 1], 1));
+        assert!(!is_valid(258, &[], 0));
+        assert!(!is_valid(0, &[], 1));
+        assert!(!is_valid(2, &[0, 1, 2], 1));
+        assert!(!is_valid(2, &[0, 7], 1));
+        assert!(!is_valid(2, &[0, 1], u64::MAX));
+    }
+
+    #[test]
+    fn marker_that_has_outgrown_its_file_is_an_error() {
+        minikv_sim::run(1, async {
+            let marker = Marker {
+                primary: "a".repeat(64 << 10),
+                ..Marker::default()
+            };
+            let (disk, dir) = (minikv_sim::SimDisk::new(1), Path::new("/data"));
+            disk.create_dir_all(dir).unwrap();
+            assert!(write(&disk, dir, &marker).await.is_err());
         });
     }
 }

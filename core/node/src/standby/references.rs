@@ -126,6 +126,19 @@ impl ReferenceIndex {
 }
 
 impl Standby {
+    pub(super) fn has_group_of(&self, item: &LogItem) -> bool {
+        usize::from(item.group().0) < self.groups.len()
+    }
+
+    /// Whether the key has an item of a known group and, in a reference, the space of a row.
+    pub(super) fn is_index_key(&self, key: &[u8]) -> bool {
+        let is_valid = |item: LogItem| {
+            let has_row = key.len() >= key_of(REFERENCED, &item, &[0, 0]).len();
+            self.has_group_of(&item) && (has_row || key.starts_with(MISSING))
+        };
+        !key.is_empty() && item_of(key).is_ok_and(is_valid)
+    }
+
     /// Frees unreferenced items, and returns their number. It checks all items, unless `only` is
     /// the applied journal that has caused all garbage.
     pub(super) async fn free(&mut self, only: Option<&Journal>) -> Result<u64, StandbyError> {

@@ -193,6 +193,10 @@ impl GroupCopy<'_> {
     ) -> Result<(), StandbyError> {
         let before = items_of(&key, old)?;
         let after = items_of(&key, new.clone()).map_err(|_| PrimaryError::corrupt())?;
+        if !after.iter().all(|item| self.standby.has_group_of(item)) {
+            let what = "the primary sent a row that refers to an unknown group";
+            return Err(PrimaryError(what.to_owned()).into());
+        }
         for item in before.symmetric_difference(&after) {
             let is_added = after.contains(item);
             self.record.references.push(reference(item, &key, is_added));
