@@ -16,11 +16,20 @@ pub mod backup {
     pub use minikv_node::backup::{
         BackupItemRef, BackupPoint, Restore, RestoreError, RestoreOntoDrives, needed_by, spaces_of,
     };
+    #[doc(hidden)]
+    pub use minikv_node::backup::{PayloadPiece, live_items_of};
 
     #[deprecated(note = "use `BackupPoint`")]
     pub type Moment = BackupPoint;
     #[deprecated(note = "use `BackupItemRef`")]
     pub type Needed = BackupItemRef;
+}
+
+#[doc(hidden)]
+pub mod standby {
+    pub use minikv_node::standby::{
+        Primary, PrimaryReply, PromoteOptions, Standby, StandbyStatus, is_standby, promote,
+    };
 }
 
 pub mod drives {

@@ -110,6 +110,8 @@ mod whoami;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+#[doc(hidden)]
+pub use backup::parsers as backup_parsers;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use exit::{Exit, Failure};
 use output::Output;

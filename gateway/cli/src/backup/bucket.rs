@@ -31,7 +31,7 @@ const ENDPOINT: &str = "MINIKV_BACKUP_ENDPOINT";
 const ACCESS_KEY: &str = "MINIKV_BACKUP_ACCESS_KEY";
 const SECRET_KEY: &str = "MINIKV_BACKUP_SECRET_KEY";
 
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "For s3://")]
 pub struct BackupBucketArgs {
     /// File with the password of an encrypted destination. The first backup with a password encrypts a new destination [env: MINIKV_BACKUP_PASSWORD_FILE, MINIKV_BACKUP_PASSWORD]

@@ -23,6 +23,7 @@ mod location;
 mod manifest;
 mod pack_buffers;
 mod page;
+pub mod parsers;
 mod password;
 mod prune;
 pub(crate) mod reader;
