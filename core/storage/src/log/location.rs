@@ -71,8 +71,9 @@ impl Position {
         self.0 as u32
     }
 
+    /// Saturates, because `bytes` may have been read from a file.
     pub(super) fn plus(self, bytes: u32) -> Position {
-        Position::new(self.segment(), self.offset() + bytes)
+        Position::new(self.segment(), self.offset().saturating_add(bytes))
     }
 }
 

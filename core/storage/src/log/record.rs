@@ -22,6 +22,7 @@ use minikv_base::ids::{ChunkId, GroupId, PayloadId, StageId, VShard};
 
 use super::checksum::{Stamp, crc32c};
 use super::location::{LogItem, Position};
+use super::options::MAX_RECORD;
 
 pub(super) const HEADER: usize = 72;
 /// The only version that this program writes and reads.
@@ -322,7 +323,7 @@ impl RecordHeader {
         if bytes[2] != VERSION {
             return Err(newer);
         }
-        Ok(RecordHeader {
+        let header = RecordHeader {
             subject: RecordSubject::of(&fields).ok_or(newer)?,
             position,
             stamp: Stamp(u64_at(bytes, 16)),
@@ -330,7 +331,12 @@ impl RecordHeader {
             payload_crc: u32_at(bytes, 52),
             head_len: u32_at(bytes, 56),
             head_crc: u32_at(bytes, 60),
-        })
+        };
+        // Readers allocate this much. A standing record can be a little longer than the longest vote.
+        if header.len() > 2 * MAX_RECORD {
+            return Err(NotARecord::Bad);
+        }
+        Ok(header)
     }
 
     /// Length of the record in a segment.
@@ -440,6 +446,20 @@ mod tests {
                 assert_eq!(RecordHeader::decode(&bad, position), Err(NotARecord::Bad));
             }
         }
+    }
+
+    #[test]
+    fn record_longer_than_any_written_one_is_rejected() {
+        let position = Position::new(4, 8192);
+        let draft = Draft::new(subjects()[0], Bytes::new(), Bytes::new());
+        let is_valid = |payload_len| {
+            let header = RecordHeader {
+                payload_len,
+                ..draft.header(position, Stamp(42))
+            };
+            RecordHeader::decode(&header.encode(), position).is_ok()
+        };
+        assert!(is_valid(MAX_RECORD as u32) && !is_valid(u32::MAX));
     }
 
     /// A record of a future kind is intact: it is not damage, and must not be cut as a torn tail either.

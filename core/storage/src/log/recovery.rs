@@ -232,6 +232,12 @@ fn scan(
         Stream::Blob => (first_batch_from(files, complete), 0),
     };
     let (end, mut replayed) = replay(log_dir, stream, files, start, complete)?;
+    // The writer continues both counters.
+    if end.incarnation > u32::MAX / 2 || end.number > u64::MAX / 2 {
+        let step = format!("reading the {stream} stream before {}", end.position);
+        let what = "the number or incarnation of a batch is out of range";
+        return Err(LogError::io(step, what));
+    }
     let newest = manifest.newest[stream.at()].max(complete.segment());
     let for_entries = oldest_segment_with_entries(&replayed, files, end.position);
     let losses = loss::find(&Evidence {

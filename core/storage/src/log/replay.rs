@@ -4,7 +4,8 @@
 //! * without damage, a replay from any batch produces the final state of the writer's ledger;
 //! * after damage, either a later record supersedes the lost one (a vote after a vote, a standing
 //!   record after anything), or every group that may be affected is marked;
-//! * for a truncated entry, only the payload is reported, so that its location can be removed.
+//! * for a truncated entry, only the payload is reported, so that its location can be removed;
+//! * memory grows with the records that were found, not with the gaps between their indexes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,8 +19,12 @@ use super::group_log::{GroupLog, Slot};
 use super::ledger::{Ledger, Standing};
 use super::location::{LogItem, LogLocation, Position, Stream};
 use super::record::{LogId, RecordHeader, RecordSubject};
-use super::scan::ScanEvent;
+use super::scan::{ScanEvent, window_name};
 use super::shared::BatchStarts;
+
+/// How many more lost entries than found ones get a slot, in all groups together. The longest
+/// segment holds fewer entries. A longer gap arises if the purge record of a snapshot is lost.
+const MAX_LOST: u64 = 1 << 22;
 
 struct Replayed {
     log: GroupLog,
@@ -27,6 +32,9 @@ struct Replayed {
     payloads: VecDeque<(u64, u64, LogLocation)>,
     /// The same for truncated entries.
     truncated: Vec<(u64, u64, LogLocation)>,
+    /// Entries before this index have no slots, because too many were lost. That is harmless once
+    /// they are purged.
+    omitted_before: u64,
 }
 
 impl Replayed {
@@ -34,7 +42,49 @@ impl Replayed {
         self.log.truncate(from);
         let keep = self.payloads.partition_point(|(index, _, _)| *index < from);
         self.truncated.extend(self.payloads.drain(keep..));
+        self.omitted_before = self.omitted_before.min(from);
     }
+
+    /// Adds the entries from `from` to `last` as lost. If they exceed the budget, the log restarts
+    /// at `last`.
+    fn push_lost(&mut self, mut from: u64, last: LogId, budget: &mut u64) {
+        if !spend(budget, (last.index + 1).saturating_sub(from)) {
+            self.log.truncate(0);
+            (from, self.omitted_before) = (last.index, last.index);
+        }
+        for index in from..=last.index {
+            self.log.push_found(LogId { index, ..last }, Slot::LOST);
+        }
+    }
+
+    /// Adds the entries from `first` to the oldest known one as lost, or only the last of them if
+    /// they exceed the budget.
+    fn prepend_lost(&mut self, mut first: u64, budget: &mut u64) {
+        let known = self.log.range();
+        if !known.is_empty() && !spend(budget, known.start.saturating_sub(first)) {
+            first = known.start - 1;
+            self.omitted_before = first;
+        }
+        self.log.prepend_lost(first);
+    }
+}
+
+/// Subtracts `slots` from the budget, if it has that many.
+fn spend(budget: &mut u64, slots: u64) -> bool {
+    let fits = slots <= *budget;
+    if fits {
+        *budget -= slots;
+    }
+    fits
+}
+
+/// Rejects an index that no entry can follow.
+fn check_index(id: LogId, at: Position) -> Result<(), LogError> {
+    if id.index == u64::MAX {
+        let step = format!("reading {}", window_name(at));
+        return Err(LogError::io(step, "the index of an entry is out of range"));
+    }
+    Ok(())
 }
 
 /// The standing records of one batch, which has one for every group.
@@ -56,6 +106,8 @@ pub(super) struct Replay {
     standing_set: Option<StandingSet>,
     /// Records of any group may have been lost before this position.
     unknown_to: Position,
+    /// How many more lost entries may get a slot.
+    lost_budget: u64,
 }
 
 pub(super) struct ReplayResult {
@@ -84,11 +136,20 @@ impl Replay {
             batch_starts,
             standing_set: None,
             unknown_to: Position::ZERO,
+            lost_budget: MAX_LOST,
         }
     }
 
     /// Processes the scan's next result.
     pub(super) fn take(&mut self, found: ScanEvent) -> Result<(), LogError> {
+        let subject = match &found {
+            ScanEvent::Record { header, .. } => Some(header.subject),
+            ScanEvent::BadRecord { row, .. } => row.subject(),
+            _ => None,
+        };
+        if let Some(RecordSubject::Entry { id, .. } | RecordSubject::Purge { id, .. }) = subject {
+            check_index(id, found.position())?;
+        }
         match found {
             ScanEvent::Batch(header) => self.batch(&header),
             ScanEvent::Record {
@@ -126,6 +187,7 @@ impl Replay {
                 log,
                 payloads: VecDeque::new(),
                 truncated: Vec::new(),
+                omitted_before: 0,
             }
         })
     }
@@ -200,6 +262,9 @@ impl Replay {
                     place: format!("the log at {at}").into(),
                     what: "a standing record of another version".into(),
                 })?;
+                for id in standing.purged.into_iter().chain(standing.last) {
+                    check_index(id, at)?;
+                }
                 self.standing(group, standing, at, behind_unknown);
                 self.found_standing(group);
             }
@@ -232,7 +297,7 @@ impl Replay {
     }
 
     fn entry(&mut self, group: GroupId, id: LogId, slot: Slot) {
-        let complete = self.complete;
+        let (complete, mut budget) = (self.complete, self.lost_budget);
         let replayed = self.group(group);
         if replayed
             .log
@@ -246,8 +311,9 @@ impl Replay {
                 // The record of an earlier truncation was lost, so truncate here.
                 replayed.truncate(id.index);
             }
-            for index in next..id.index {
-                replayed.log.push_found(LogId { index, ..id }, Slot::LOST);
+            if id.index > next {
+                let index = id.index - 1;
+                replayed.push_lost(next, LogId { index, ..id }, &mut budget);
             }
         }
         replayed.log.push_found(id, slot);
@@ -259,6 +325,7 @@ impl Replay {
             };
             replayed.payloads.push_back((id.index, id.term, place));
         }
+        self.lost_budget = budget + 1;
     }
 
     fn bad_entry(&mut self, group: GroupId, id: LogId, at: Position, what: &str) {
@@ -294,7 +361,9 @@ impl Replay {
     /// Adopts the state in a standing record, which is authoritative where the replay is missing
     /// records. Marks entries that the replay did not find.
     fn standing(&mut self, group: GroupId, record: Standing, at: Position, behind_unknown: bool) {
+        let mut budget = self.lost_budget;
         let replayed = self.group(group);
+        replayed.omitted_before = 0;
         replayed.log.vote = record.vote;
         if behind_unknown {
             replayed.log.vote_lost = record.vote_lost;
@@ -313,10 +382,10 @@ impl Replay {
         };
         replayed.truncate(last.index + 1);
         let next = replayed.log.next().unwrap_or(record.first);
-        for index in next..=last.index {
-            replayed.log.push_found(LogId { index, ..last }, Slot::LOST);
+        replayed.push_lost(next, last, &mut budget);
+        if replayed.omitted_before == 0 {
+            replayed.prepend_lost(record.first, &mut budget);
         }
-        replayed.log.prepend_lost(record.first);
         if replayed.log.id(last.index) != Some(last) {
             replayed.log.tail_lost = true;
             self.note_damage(
@@ -325,6 +394,7 @@ impl Replay {
                 "the entries before a standing record",
             );
         }
+        self.lost_budget = budget;
     }
 
     fn bad_record(&mut self, at: Position, row: &BatchRow) {
@@ -411,7 +481,9 @@ impl Replay {
                 );
                 self.note_damage(self.start, scope, what);
             }
-            let log = replayed.log;
+            let mut log = replayed.log;
+            let unpurged = log.purged().map_or(0, |purged| purged.index + 1);
+            log.tail_lost |= replayed.omitted_before > unpurged;
             let range = log.range();
             let start = match log.position(range.start) {
                 Some(position) => self.batch_starts.at_or_before(position).max(self.start),

@@ -113,6 +113,10 @@ pub(super) async fn resume(
         next_segment(log_dir, stream, segments, at.segment()).await?;
     }
     let opening = batch::lay_out(&sequence, flags, at, durable_end, standing.iter());
+    if room(at, segments) < opening.length as usize {
+        let step = format!("opening log/{}", Segment::name(stream, at.segment()));
+        return Err(LogError::io(step, "it is too short for its first batch"));
+    }
     write(segments, at, &opening).await?;
     batch_starts.note(at);
     sequence.number += 1;

@@ -17,6 +17,9 @@ use super::scan::{Scan, ScanEvent, window_name};
 use super::segment::Segment;
 use super::window::Window;
 
+/// How many incarnations before that of the next valid batch are searched for records.
+const MAX_INCARNATIONS: u32 = 1 << 14;
+
 impl Scan<'_> {
     /// The next valid batch after `at`, anywhere in the rest of the segment.
     pub(super) fn find_batch(
@@ -25,7 +28,7 @@ impl Scan<'_> {
         segment: &Segment,
         at: u32,
     ) -> std::io::Result<Option<BatchHeader>> {
-        let mut from = at + 8;
+        let mut from = at.saturating_add(8);
         while let Some(candidate) = window.find(from, batch::could_be_a_batch)? {
             if let Some(bytes) = window.get(candidate, batch::HEADER)? {
                 let position = Position::new(segment.number, candidate);
@@ -50,7 +53,9 @@ impl Scan<'_> {
         from: Position,
         next: BatchHeader,
     ) -> Result<(), LogError> {
-        let stamps: Vec<Stamp> = (self.incarnation..=next.incarnation)
+        let oldest = next.incarnation.saturating_sub(MAX_INCARNATIONS);
+        let stamps: Vec<Stamp> = (oldest.max(self.incarnation)..=next.incarnation)
+            .chain([self.incarnation])
             .map(|incarnation| Stamp::of(self.log_id, incarnation))
             .collect();
         let end = next.position;

@@ -54,7 +54,7 @@ pub(super) enum ScanEvent {
 }
 
 impl ScanEvent {
-    fn position(&self) -> Position {
+    pub(super) fn position(&self) -> Position {
         match self {
             ScanEvent::Batch(header) => header.position,
             ScanEvent::Record { header, .. } => header.position,

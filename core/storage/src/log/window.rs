@@ -14,6 +14,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::location::{Position, Stream};
+use super::options::MAX_RECORD;
 use super::segment::Segment;
 
 const PAGE: usize = 4096;
@@ -55,6 +56,10 @@ impl<'a> Window<'a> {
     pub(super) fn get(&mut self, at: u32, len: usize) -> io::Result<Option<&[u8]>> {
         let at = at as usize;
         if at + len > self.segment.length as usize {
+            return Ok(None);
+        }
+        // The segment's length comes from its header, so it does not limit the allocation.
+        if len > MAX_RECORD && len as u64 > self.segment.file.len()? {
             return Ok(None);
         }
         if at < self.start || at + len > self.start + self.buf.len() {
@@ -179,9 +184,24 @@ mod tests {
 
     use std::sync::Arc;
 
-    use minikv_base::env::disk::{Disk, Open, RealDisk};
+    use minikv_base::env::disk::{Disk, MemoryDisk, Open, RealDisk};
 
     use super::*;
+
+    #[test]
+    fn long_read_of_a_short_file_allocates_nothing() {
+        let path = std::path::PathBuf::from("/segment");
+        let segment = Segment {
+            stream: Stream::Meta,
+            number: 1,
+            length: u32::MAX,
+            file: MemoryDisk::default().open(&path, Open::CreateNew).unwrap(),
+            path,
+        };
+        let mut window = Window::new(&segment, Stream::Meta);
+        assert!(window.get(4096, 64 << 20).unwrap().is_none());
+        assert_eq!(window.read, 0);
+    }
 
     /// Every startup searches past the end of the log. It must not read hundreds of MiB of
     /// preallocated space there, either the first time or when an earlier search has left pages in

@@ -10,6 +10,7 @@ mod crashes;
 mod damaging;
 mod figures;
 mod full_disk;
+mod gaps;
 mod growing;
 pub(crate) mod harness;
 mod layout;
