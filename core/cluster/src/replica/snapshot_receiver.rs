@@ -104,26 +104,19 @@ pub fn receive<'a>(
     Box::pin(async move {
         let loan = replica.store.room_for_checkpoint()?;
         let SnapshotDir { disk, dir } = &replica.snapshot_dir;
-        let bytes: u64 = {
-            let manifest = EngineManifest::decode("received manifest", manifest)?;
-            manifest.runs.iter().map(|run| run.len).sum()
-        };
+        let runs = EngineManifest::decode("received manifest", manifest)?.runs;
         let above = dir.parent().unwrap_or(dir);
         let mut creation = DirectoryCreation::begin(replica).await?;
         disk.create_dir_all(above)?;
-        let free = disk.space(above)?.free;
-        // Require three times the checkpoint's size: two copies of every file, plus a margin for the
-        // payloads and for other writers.
-        if free < 3 * bytes {
-            return Err(SnapshotError::NoRoom { free, bytes });
-        }
+        let lengths: Vec<u64> = runs.into_iter().map(|run| run.len).collect();
+        check_space(&lengths, disk.space(above)?.free)?;
         let incoming = IncomingCheckpoint::begin(disk.clone(), dir.clone(), manifest).await?;
         for dir in above.ancestors().take(2) {
             disk.sync_dir(dir).await?;
         }
         creation.keep();
         drop(creation);
-        for (file, len) in incoming.files().collect::<Vec<_>>().into_iter().enumerate() {
+        for (file, len) in lengths.into_iter().enumerate() {
             let mut at = 0;
             while at < len {
                 let piece = paced(replica, source.piece(file, at)).await?;
@@ -147,6 +140,16 @@ pub fn receive<'a>(
         fetch_payloads(replica, source, &mut received).await?;
         Ok(received)
     })
+}
+
+/// Requires three times the size of a checkpoint's files: two copies of each, plus a margin for the
+/// payloads and for other writers.
+fn check_space(lengths: &[u64], free: u64) -> Result<(), SnapshotError> {
+    let bytes = lengths.iter().copied().fold(0, u64::saturating_add);
+    if free / 3 < bytes {
+        return Err(SnapshotError::NoRoom { free, bytes });
+    }
+    Ok(())
 }
 
 /// Fetches one message within the repair budget.
@@ -384,4 +387,17 @@ pub fn last_entry_of(manifest: &Bytes) -> Option<peer::LogId> {
 /// The applied mark of a snapshot.
 pub fn mark_of(received: &ReceivedSnapshot) -> io::Result<AppliedMark> {
     AppliedMark::decode(received.prepared.applied())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_needs_three_times_its_size_however_large_it_claims_to_be() {
+        assert!(check_space(&[4, 6], 30).is_ok());
+        for lengths in [[5, 6], [u64::MAX, 2], [u64::MAX / 3, 1]] {
+            assert!(check_space(&lengths, 32).is_err(), "{lengths:?}");
+        }
+    }
 }

@@ -51,6 +51,11 @@ impl IncomingCheckpoint {
         if manifest.kind != StoreKind::Rows {
             return Err(damaged("received manifest", "does not hold a group's rows"));
         }
+        // This store numbers its own SSTables from the highest received one.
+        if manifest.runs.iter().any(|run| run.id.number > u64::MAX / 2) {
+            let what = "the number of an SSTable is out of range";
+            return Err(damaged("received manifest", what));
+        }
         disk.create_dir_all(&dir)
             .map_err(io_error("create a directory for a checkpoint"))?;
         for left in disk
@@ -80,6 +85,12 @@ impl IncomingCheckpoint {
             .files
             .get(file)
             .ok_or_else(|| damaged("received file", "the manifest has no such file"))?;
+        if at.saturating_add(bytes.len() as u64) > self.manifest.runs[file].len {
+            return Err(damaged(
+                "received file",
+                "it is longer than in the manifest",
+            ));
+        }
         let parts = [bytes];
         target
             .write_at(&parts, at)
@@ -244,5 +255,67 @@ impl RunStore {
             self.damage_list.note_repaired(&run.meta().file_name(true));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use minikv_base::env::disk::MemoryDisk;
+    use minikv_sim as sim;
+
+    use super::*;
+    use crate::engine::block::{BlockKind, RunId, seal};
+    use crate::engine::run::{FOOTER_BODY, FOOTER_LEN, FORMAT, RunMeta};
+
+    /// Why a checkpoint is rejected whose only file is announced with the length of a footer.
+    fn rejection(id: RunId, file: Bytes) -> String {
+        let run = RunMeta {
+            id,
+            len: FOOTER_LEN as u64,
+            crc64: 0,
+            rows: 0,
+            tombstones: 0,
+            min: Bytes::new(),
+            max: Bytes::new(),
+        };
+        let manifest = EngineManifest {
+            runs: vec![run],
+            ..EngineManifest::empty(StoreKind::Rows)
+        };
+        let manifest = manifest.encode();
+        let received = sim::run(1, async {
+            let disk = Arc::new(MemoryDisk::default());
+            let incoming = IncomingCheckpoint::begin(disk, "/received".into(), &manifest).await?;
+            incoming.write(0, 0, file).await?;
+            incoming.finish(false).await
+        });
+        received.err().unwrap().to_string()
+    }
+
+    const ID: RunId = RunId {
+        number: 1,
+        nonce: 2,
+    };
+
+    #[test]
+    fn file_longer_than_announced_is_rejected() {
+        let error = rejection(ID, vec![0; FOOTER_LEN + 1].into());
+        assert!(error.contains("longer than in the manifest"), "{error}");
+    }
+
+    #[test]
+    fn number_without_a_successor_is_rejected() {
+        let number = u64::MAX;
+        let error = rejection(RunId { number, ..ID }, Bytes::new());
+        assert!(error.contains("out of range"), "{error}");
+    }
+
+    #[test]
+    fn block_longer_than_its_file_is_rejected_before_it_is_read() {
+        let mut footer = [FORMAT, u32::MAX].map(u32::to_le_bytes).concat();
+        footer.resize(FOOTER_BODY, 0);
+        let error = rejection(ID, seal(BlockKind::Footer, ID, 0, &footer));
+        assert!(error.contains("past the end of the file"), "{error}");
     }
 }

@@ -196,6 +196,11 @@ impl Run {
     fn read_copy(&self, copy: usize, at: u64, len: usize, read: ReadAt) -> Result<Bytes, BadBlock> {
         let file = self.copies.read().get(copy).cloned().flatten();
         let file = file.ok_or_else(|| BadBlock("file is missing".to_owned()))?;
+        if at.saturating_add(len as u64) > self.meta.len {
+            return Err(BadBlock(format!(
+                "block at {at}: its {len} bytes extend past the end of the file"
+            )));
+        }
         let mut block = vec![0; len];
         match read(&*file, &mut block, at) {
             Ok(read) if read == len => Ok(Bytes::from(block)),
