@@ -72,21 +72,26 @@ pub struct ForwardedEntry {
     pub needs: ClusterVersion,
 }
 
-/// Replaces the time of a forwarded entry, and leaves all other bytes unchanged. Rejects an entry
+/// Replaces the time of a forwarded entry, and leaves all other fields unchanged. Rejects an entry
 /// that this build cannot decode completely.
 pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<ForwardedEntry, ForwardedEntryError> {
     let mut rest = bytes.clone();
     let len = prost::decode_length_delimiter(&mut rest).map_err(|_| Malformed("entry"))?;
-    let (needs, entry) = if let Some(plain) = PlainEntry::parse(bytes) {
-        (plain.needs(), plain.header)
-    } else {
-        let entry = decode(bytes)?.entry;
+    let Some(plain) = PlainEntry::parse(bytes) else {
+        let DecodedEntry { entry, payload } = decode(bytes)?;
         // Unknown fields are dropped in decoding, so they show up as a length mismatch.
-        match &entry.body {
-            Some(body) if entry.encoded_len() == len => (needed_by(body), entry),
+        let needs = match &entry.body {
+            Some(body) if entry.encoded_len() == len => needed_by(body),
             _ => return Err(ForwardedEntryError::NotKnown),
-        }
+        };
+        // Encode it again, because the sender's bytes could repeat the time, and the last one wins.
+        return Ok(ForwardedEntry {
+            payload_len: entry.payload_len,
+            bytes: encode(Entry { now_ms, ..entry }, &bytes[payload.start as usize..]),
+            needs,
+        });
     };
+    let (needs, entry) = (plain.needs(), plain.header);
     let time = |now_ms| Entry {
         now_ms,
         ..Entry::default()
@@ -227,6 +232,14 @@ mod tests {
             };
             assert_eq!(leaves, taken);
         }
+    }
+
+    /// Two lists that are not packed save the two bytes that the second time takes.
+    #[test]
+    fn sender_cannot_keep_its_time_by_repeating_it() {
+        let sent = Bytes::from_static(b"\x0a\x08\x05\x52\x04\x08\x01\x10\x02\x08\x05");
+        let forwarded = with_time(&sent, 6).unwrap();
+        assert_eq!(decode(&forwarded.bytes).unwrap().entry.now_ms, 6);
     }
 
     /// Field 2000, a number: either as a kind of entry that this build lacks, or as an extra field
