@@ -311,7 +311,7 @@ impl ApplyContext<'_> {
             let mut counters = self.counters()?;
             node.id = counters.node;
             node.joined_ms = self.now_ms;
-            counters.node += 1;
+            counters.node = node.id.checked_add(1).ok_or(Malformed("id of a node"))?;
             self.ledger.put_row(keys::counters(), &counters)?;
         }
         self.ledger.put_row(keys::node(node.id), &node)?;

@@ -70,7 +70,7 @@ impl ApplyContext<'_> {
         }
         group.incarnation = raise.incarnation;
         self.ledger.put_row(key, &group)?;
-        self.skip_lost_numbers(|node| node + COUNTER_JUMP)?;
+        self.skip_lost_numbers(|node| node.saturating_add(COUNTER_JUMP))?;
         Ok(Done::Nothing)
     }
 

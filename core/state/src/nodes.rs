@@ -96,7 +96,7 @@ impl ApplyContext<'_> {
         };
         if now != known {
             let now = row::Node {
-                revision: known.revision + 1,
+                revision: known.revision.saturating_add(1),
                 ..now
             };
             self.ledger.put_row(keys::node(id), &now)?;
@@ -176,7 +176,7 @@ impl ApplyContext<'_> {
         }
         node.state = to as i32;
         node.removed = to == Gone;
-        node.revision += 1;
+        node.revision = node.revision.saturating_add(1);
         self.ledger.put_row(key, &node)?;
         Ok(Done::Number(node.revision))
     }

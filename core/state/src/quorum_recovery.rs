@@ -37,7 +37,8 @@ impl ApplyContext<'_> {
             .ledger
             .row(&key)?
             .ok_or_else(|| damaged(&key, "the group was never formed"))?;
-        group.incarnation += 1;
+        let incarnation = group.incarnation.checked_add(1);
+        group.incarnation = incarnation.ok_or(Malformed("incarnation"))?;
         self.ledger.put_row(key, &group)?;
         self.skip_lost_numbers(|node| node.max(give_up.next_node))?;
         self.keep_members(&give_up.members)?;
@@ -76,7 +77,7 @@ impl ApplyContext<'_> {
             }
             node.state = NodeState::Gone as i32;
             node.removed = true;
-            node.revision += 1;
+            node.revision = node.revision.saturating_add(1);
             self.ledger.put_row(key, &node)?;
         }
         Ok(())
@@ -87,7 +88,7 @@ impl ApplyContext<'_> {
         let known: Option<row::Placement> = self.ledger.row(&key)?;
         let placement = row::Placement {
             nodes: left.nodes.clone(),
-            epoch: known.map_or(0, |known| known.epoch) + 1,
+            epoch: known.map_or(0, |known| known.epoch).saturating_add(1),
         };
         Ok(self.ledger.put_row(key, &placement)?)
     }
