@@ -231,7 +231,7 @@ impl Peer {
     pub(crate) fn compare_clocks(&self, asked: u64, theirs: u64) {
         let now = clock::wall_ms();
         let middle = asked / 2 + now / 2;
-        let difference = theirs as i64 - middle as i64;
+        let difference = (theirs as i64).saturating_sub(middle as i64);
         let round_trip = now.saturating_sub(asked);
         let is_apart = are_apart(difference, round_trip);
         let mut state = self.state.lock();
@@ -277,5 +277,12 @@ mod tests {
         assert!(!are_apart(900, 2) && !are_apart(-900, 2));
         assert!(are_apart(1_100, 2) && are_apart(-1_100, 2));
         assert!(!are_apart(5_000, 10_000));
+    }
+
+    #[test]
+    fn pong_with_any_time_is_compared_without_overflow() {
+        let peer = Peer::new(2);
+        peer.compare_clocks(0, 1 << 63);
+        assert!(peer.state.lock().is_clock_apart);
     }
 }
