@@ -51,7 +51,7 @@ step lint background 10 tools
 step_lint() {
   cargo fmt --all --check
   git grep -lz 'harness\.sh' -- '*.sh' ':!.ci' | xargs -0 shellcheck --external-sources --severity warning compat-tests/harness.sh
-  shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,test-runner,with-sudo} tests/{fresh_clone,rocksdb}.sh
+  shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,test-runner,with-sudo} fuzz/run.sh tests/{fresh_clone,rocksdb}.sh
   shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh bench/*.sh \
     compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api

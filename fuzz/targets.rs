@@ -1,12 +1,20 @@
 //! The fuzz targets: one function for each parser of untrusted input.
 //!
-//! Two drivers call them: `cargo fuzz run NAME` (libFuzzer, coverage-guided, needs nightly), and
+//! Two drivers call them: `main.rs` (libFuzzer, coverage-guided, started by `run.sh`), and
 //! `gateway/tests/fuzz` on stable, which replays every file in `corpus/NAME` and then mutates it
-//! for a while from a seed.
+//! for a while from a seed. They can therefore use only dependencies that both drivers have.
 //!
 //! Always true: a target accepts any bytes and terminates. A panic is a bug in the parser or a
 //! violation of a property asserted here: values round-trip, a decoder's output does not depend on
 //! how its input is split, and no output is larger than declared.
+//!
+//! Elsewhere: the node log and messages between nodes (`node_targets`), backups and standbys
+//! (`backup_targets`).
+
+#[path = "backup_targets.rs"]
+mod backup_targets;
+#[path = "node_targets.rs"]
+mod node_targets;
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -52,7 +60,12 @@ use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};
 /// A target: its name, which is also its corpus, and its function.
 pub type Target = (&'static str, fn(&[u8]));
 
-pub const TARGETS: [Target; 29] = [
+/// The targets of all files.
+pub fn all() -> Vec<Target> {
+    [TARGETS, backup_targets::TARGETS, node_targets::TARGETS].concat()
+}
+
+const TARGETS: &[Target] = &[
     ("access_policy", access_policy),
     ("answers", answers),
     ("aws_chunked", aws_chunked),

@@ -12,7 +12,7 @@ use tonic::Status;
 /// Size of the gRPC header: the compression flag (unset) and the length.
 pub(crate) const HEADER: usize = 5;
 
-pub(crate) struct Deframer {
+pub struct Deframer {
     max_message: usize,
     header: [u8; HEADER],
     /// The message being received. `None` until its header is complete.
@@ -32,7 +32,7 @@ fn fill(target: &mut [u8], filled: &mut usize, input: &mut Bytes) -> bool {
 }
 
 impl Deframer {
-    pub(crate) fn new(max_message: usize) -> Deframer {
+    pub fn new(max_message: usize) -> Deframer {
         Deframer {
             max_message,
             header: [0; HEADER],
@@ -43,7 +43,7 @@ impl Deframer {
 
     /// Consumes `input` up to the end of the next message. Returns `None` if it consumed everything and
     /// needs more.
-    pub(crate) fn next(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, Status> {
+    pub fn next(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, Status> {
         if self.message.is_none() {
             if !fill(&mut self.header, &mut self.filled, input) {
                 return Ok(None);
@@ -58,7 +58,7 @@ impl Deframer {
         Ok(self.message.take_if(is_complete).map(Bytes::from))
     }
 
-    pub(crate) fn is_within_message(&self) -> bool {
+    pub fn is_within_message(&self) -> bool {
         self.message.is_some() || self.filled > 0
     }
 

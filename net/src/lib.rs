@@ -55,6 +55,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use connection::{Connection, Role};
+#[doc(hidden)]
+pub use deframer::Deframer;
 use futures::future::BoxFuture;
 pub use identity::{Authority, CERTIFICATE_DAYS, NodeKey};
 use inbox::Inbox;

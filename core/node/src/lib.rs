@@ -137,4 +137,6 @@ pub use running::Node;
 pub use start::lock;
 pub use start_error::StartError;
 pub use status::{GroupStatus, NodeMetrics, NodeStatus, ReplicaStatus};
+#[doc(hidden)]
+pub use transport::reencode_message;
 pub use upkeep::{DamageReport, Phase, Upkeep, UpkeepReport};

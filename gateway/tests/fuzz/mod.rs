@@ -5,7 +5,7 @@
 //! a fuzzer without coverage guidance. `MINIKV_FUZZ_SEED` repeats a run, and `MINIKV_FUZZ_TARGET`
 //! selects one target. An input that makes a target panic is written to `MINIKV_FUZZ_FINDINGS` or
 //! the temporary directory, and its path is printed. Add it to the corpus to make it a test. With a
-//! nightly toolchain, `cargo fuzz run TARGET` runs the same functions with coverage guidance.
+//! nightly toolchain, `fuzz/run.sh TARGET` runs the same functions with coverage guidance.
 
 #[path = "../../../fuzz/targets.rs"]
 mod targets;
@@ -13,12 +13,14 @@ mod targets;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use targets::{TARGETS, Target};
+use targets::Target;
+
+fn corpora() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus")
+}
 
 fn corpus(name: &str) -> Vec<(PathBuf, Vec<u8>)> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../fuzz/corpus")
-        .join(name);
+    let dir = corpora().join(name);
     let files = std::fs::read_dir(&dir).unwrap_or_else(|_| panic!("no corpus {}", dir.display()));
     let mut files: Vec<PathBuf> = files.map(|file| file.unwrap().path()).collect();
     files.sort();
@@ -124,10 +126,20 @@ fn crc(data: &[u8]) -> u64 {
     })
 }
 
+/// `fuzz/run.sh` takes the names of the targets from these directories.
+#[test]
+fn each_corpus_belongs_to_one_target() {
+    for dir in std::fs::read_dir(corpora()).unwrap() {
+        let name = dir.unwrap().file_name();
+        let owners = targets::all().into_iter().filter(|target| name == target.0);
+        assert_eq!(owners.count(), 1, "{name:?}");
+    }
+}
+
 /// Replays the corpus, which contains every earlier finding.
 #[test]
 fn no_corpus_file_causes_a_panic() {
-    for target in TARGETS {
+    for target in targets::all() {
         let files = corpus(target.0);
         assert!(!files.is_empty(), "{} has no corpus", target.0);
         for (file, data) in files {
@@ -151,7 +163,7 @@ fn no_corpus_mutation_causes_a_panic() {
     };
     let seed = setting("MINIKV_FUZZ_SEED", 1);
     let only = std::env::var("MINIKV_FUZZ_TARGET").ok();
-    for target in TARGETS {
+    for target in targets::all() {
         if only.as_deref().is_some_and(|only| only != target.0) {
             continue;
         }

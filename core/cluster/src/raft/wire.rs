@@ -234,6 +234,22 @@ pub(super) fn transfer_in(transfer: peer::Transfer) -> io::Result<TransferLeader
     ))
 }
 
+/// Decodes one of openraft's requests and encodes it again, for the fuzzer. `None` if it is invalid,
+/// or another kind of request.
+#[doc(hidden)]
+pub fn reencode_request(what: ask::What) -> Option<ask::What> {
+    let latency = LeaderLatency {
+        fsync_ms: 0,
+        round_trip_ms: 0,
+    };
+    Some(match what {
+        ask::What::Append(append) => append_out(append_in(append).ok()?, latency),
+        ask::What::Vote(vote) => vote_request_out(vote_request_in(vote, None).ok()?, false),
+        ask::What::Transfer(transfer) => transfer_out(&transfer_in(transfer).ok()?),
+        _ => return None,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

@@ -64,6 +64,7 @@ use self::handler::PeerRequest;
 use self::handler_budget::HandlerBudget;
 use self::heartbeat_replies::HeartbeatReplies;
 use self::window::Windows;
+pub use self::wire::reencode_message;
 use self::wire::{Request, Response};
 use super::boot::duplicate;
 use super::boot::exchange::BootExchange;

@@ -184,6 +184,25 @@ fn frame_in(message: &mut peer::Message) -> Option<&mut Bytes> {
     }
 }
 
+/// Decodes a message as its receiver does, and encodes it as its sender does, for the fuzzer. `None`
+/// if it is invalid or unknown.
+pub fn reencode_message(bytes: Bytes) -> Option<Bytes> {
+    let mut message = peer::Message::decode(bytes.clone()).ok()?;
+    let envelope: Option<Box<control::Envelope>>;
+    match message.content.as_mut()? {
+        Content::Ask(peer::Ask { what, .. }) => {
+            (*what, envelope) = Request::from_wire(what.take(), bytes)?.into_wire();
+        }
+        Content::Reply(peer::Reply { what }) => {
+            (*what, envelope) = Response::from_wire(what.take(), bytes)?.into_wire();
+        }
+    }
+    match encode_frame(&mut message) {
+        Some((head, frame)) => Some([&head[..], &frame[..]].concat().into()),
+        None => encode(&message, envelope.as_deref()).ok(),
+    }
+}
+
 /// Requests for data, acknowledgments and small objects do not wait behind large transfers, and votes do not
 /// wait behind long messages.
 pub(super) fn lane_by_length(lane: TrafficClass, len: usize) -> TrafficClass {
