@@ -262,3 +262,22 @@ fn growing_cluster_loses_only_disks_that_it_can_spare() {
         assert!(said.contains(spared), "{said}");
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn growing_cluster_has_only_one_wrong_clock() {
+    let said = trace_of_swarm(&["--seeds=1", "--from=16621846", "--nodes=1", "--drives=6"]);
+    let changes = |node| said.matches(&format!("{node}'s clock is off by")).count();
+    assert!(
+        said.contains("node 3 joins") && changes("node 1") > 1,
+        "{said}"
+    );
+    assert_eq!(changes("node 1"), changes(""), "{said}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn download_of_a_deleted_object_ends_with_its_last_replica() {
+    let said = trace_of_swarm(&["--seeds=1", "--from=16621826", "--nodes=1", "--drives=6"]);
+    assert!(said.contains("has outlived all replicas"), "{said}");
+}

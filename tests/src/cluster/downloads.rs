@@ -5,14 +5,15 @@
 //! * a download takes longer than freed chunks are kept, so it completes only if the leader is
 //!   notified that they are still being read;
 //! * an operator may move groups and drain the node in the meantime. Only a node that crashes or is
-//!   removed may cut off its clients.
+//!   removed may cut off its clients, unless all replicas of a group are replaced: new replicas do
+//!   not copy deleted data.
 
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use minikv_core::env::{clock, task};
-use minikv_core::kv::{Bucket, Conditions, ContentStream, Kv, KvError, VersionSelector};
+use minikv_core::kv::{Bucket, Conditions, ContentStream, Kv, KvError, Refusal, VersionSelector};
 
 use super::history::Value;
 use super::nodes::Nodes;
@@ -37,9 +38,19 @@ impl Downloads {
                 (nodes.clone(), *node, bucket.clone(), trace.clone());
             task::spawn(async move {
                 let (kv, scope) = nodes.access(node)?;
+                let groups = members_of_groups(&nodes);
+                let is_replaced = |members: &Vec<u64>| {
+                    !members.is_empty() && members.iter().all(|node| nodes.is_removed(*node))
+                };
                 let ended = scope.enter(download(kv, bucket, node, trace.clone()));
                 match ended.await {
                     Ok(Ok(())) => None,
+                    Ok(Err(KvError::Refused(Refusal::NoSuchVersion)))
+                        if groups.iter().any(is_replaced) =>
+                    {
+                        trace.say(format!("node {node}'s download has outlived all replicas"));
+                        None
+                    }
                     Ok(Err(error)) if !nodes.is_removed(node) => {
                         Some(format!("a slow download through node {node}: {error}"))
                     }
@@ -65,6 +76,15 @@ impl Downloads {
         }
         broken
     }
+}
+
+/// The members of each group, once for each of its running replicas.
+fn members_of_groups(nodes: &Nodes) -> Vec<Vec<u64>> {
+    let intact = nodes.intact().into_iter();
+    let running = intact.filter_map(|node| nodes.running(node));
+    let groups = running.flat_map(|node| node.members().into_values());
+    let ids = groups.map(|members| members.into_iter().map(|(id, _)| id).collect());
+    ids.collect()
 }
 
 /// A value whose object has many chunks.

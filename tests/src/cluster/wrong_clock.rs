@@ -22,7 +22,8 @@ impl Storm {
     /// other nodes for a quorum.
     pub(super) fn set_wrong_clock(&mut self) {
         let count = self.nodes.count();
-        let wrong = (1 + Rng::named(self.seed, "wrong clock").below(3)).min(count);
+        // Always the same node, also in a growing cluster: two wrong clocks can form a majority.
+        let wrong = (1 + Rng::named(self.seed, "wrong clock").below(3)).min(self.nodes.founders());
         let years = [10, 10, 10, -1, -100, 0][self.rng.below(6) as usize];
         self.trace
             .say(format!("node {wrong}'s clock is off by {years} years"));
