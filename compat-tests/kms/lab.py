@@ -27,7 +27,8 @@ class Lab:
     def __init__(self, stack: ExitStack, binary: Path) -> None:
         self.stack, self.binary = stack, str(binary)
         self.home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self.vault = Vault(stack, self.home, free_port())
+        # Vault also listens on the next port, for its cluster.
+        self.vault = Vault(stack, self.home, free_port(2))
         self.environment = {
             "PATH": f"{binary.parent}:{os.environ['PATH']}",
             "MINIKV_ROOT_ACCESS_KEY": ROOT[0],
