@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use minikv_core::drives::SchemeChoice;
 use minikv_core::env::clock;
 use minikv_core::env::sim::Scope;
 use minikv_core::ids::StageId;
@@ -13,6 +14,7 @@ use minikv_proto::append::Piece;
 use minikv_proto::drive::FragmentFile;
 use minikv_sim::run;
 use minikv_storage::drive::SlotBlocks;
+use minikv_storage::erasure::Scheme;
 use minikv_tests::cluster::drive_audit::{compare, flush, settle};
 use minikv_tests::cluster::nodes::fixed_limits;
 use minikv_tests::cluster::three_nodes::ThreeNodes;
@@ -124,6 +126,36 @@ fn upload_survives_the_loss_of_the_leader_and_its_drive() {
         assert!(cluster.get(other, &key).await == content(1, LEN));
         cluster.nodes.start(leader);
         settle(&cluster.nodes, COMPLETE).await.unwrap();
+    });
+}
+
+/// With 1+2, two files do not show that the pack has lost no run, so a new leader waits for the third.
+#[test]
+#[ignore = "slow"]
+fn pack_is_rebuilt_without_waiting_for_the_drive_of_a_removed_node() {
+    run(5, async {
+        let cluster = start(5).await;
+        let nodes = &cluster.nodes;
+        let choice = SchemeChoice::Fixed(Scheme::new(1, 2).unwrap());
+        let set = nodes.command(1, move |node| async move {
+            node.drives().set_scheme(choice).await
+        });
+        set.await.unwrap().unwrap();
+        put(&cluster, access(&cluster, 1), ("a", 1), || ())
+            .await
+            .unwrap();
+        assert_eq!(counts(&cluster.node(1)), (LEN, 0));
+
+        (1..=3).for_each(|node| nodes.crash(node, None));
+        (1..=2).for_each(|node| nodes.start(node));
+        clock::sleep(Duration::from_secs(20)).await;
+        let removed = nodes.command(1, |node| async move { node.remove(3, true).await });
+        removed.await.unwrap().unwrap();
+        nodes.mark_removed(3);
+        assert_eq!(nodes.join(), 4);
+        clock::sleep(Duration::from_secs(30)).await;
+        settle(nodes, COMPLETE).await.unwrap();
+        assert!(cluster.get(4, "a").await == content(1, LEN));
     });
 }
 

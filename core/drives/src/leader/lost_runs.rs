@@ -23,6 +23,7 @@ use minikv_storage::engine::unreadable;
 use super::Packer;
 use crate::local::rollback;
 use crate::node::drive_failed;
+use crate::plan::topology::NodeReports;
 
 /// The appendable packs that have passed the check.
 pub(super) type CheckedPacks = BTreeMap<VShard, BTreeSet<PackId>>;
@@ -73,10 +74,12 @@ impl Packer {
     /// A drive can be rolled back with the data directory, so one file that fits proves nothing. If more
     /// than m do, too few are left to hold another run.
     async fn has_longer_file(&self, pack: &StoredPack) -> Result<Option<bool>, KvError> {
-        let (drives, map) = (self.node.drives(), self.node.drives().map());
+        let drives = self.node.drives();
+        // Not the drives' rows, which stay active when their node is removed.
+        let topology = self.node.topology_of(&drives.map(), &NodeReports::new());
         let may_respond = |drive| {
-            let row = map.drives.get(&drive);
-            row.is_none_or(|row| matches!(row.state(), DriveState::Active | DriveState::Draining))
+            let info = topology.drives.get(&drive);
+            info.is_none_or(|info| matches!(info.state, DriveState::Active | DriveState::Draining))
         };
         let files = pack.live_files().filter(|(drive, _)| may_respond(*drive));
         let committed = pack.committed_blocks() * u64::from(PAGE_BLOCK_BYTES);
