@@ -281,3 +281,10 @@ fn download_of_a_deleted_object_ends_with_its_last_replica() {
     let said = trace_of_swarm(&["--seeds=1", "--from=16621826", "--nodes=1", "--drives=6"]);
     assert!(said.contains("has outlived all replicas"), "{said}");
 }
+
+#[test]
+#[ignore = "slow"]
+fn node_is_drained_after_another_node_has_a_usable_drive_again() {
+    let said = trace_of_swarm(&["--seeds=1", "--from=16621755", "--drives=2"]);
+    assert!(said.contains("restore the drives of node 2"), "{said}");
+}

@@ -143,12 +143,14 @@ async fn restore_drives(running: &Node, node: u64) -> Result<bool, DriveCommandE
     Ok(is_done)
 }
 
-/// Restores this node's drives if none of them responds. Until then, the drain of another node may
-/// have too few nodes to move its fragments to. Returns whether that was necessary.
+/// Restores this node's drives if all that are not drained have failed. Until then, the drain of
+/// another node may have too few nodes to move its fragments to. Returns whether that was necessary.
 pub async fn restore_if_all_failed(running: &Node) -> Result<bool, DriveCommandError> {
     let (node, status) = (running.id(), running.drives().status().await?);
-    let mut own = status.drives.iter().filter(|drive| drive.node == node);
-    if own.any(|drive| drive.free.is_some()) {
+    let own = || status.drives.iter().filter(|drive| drive.node == node);
+    let leaving = [DriveCondition::Draining, DriveCondition::Drained];
+    let has_usable = own().any(|drive| drive.free.is_some() && !leaving.contains(&drive.condition));
+    if has_usable || own().all(|drive| drive.free.is_some()) {
         return Ok(false);
     }
     restore_drives(running, node).await.map(|_| true)
