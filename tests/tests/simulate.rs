@@ -278,7 +278,15 @@ fn growing_cluster_has_only_one_wrong_clock() {
 #[test]
 #[ignore = "slow"]
 fn download_of_a_deleted_object_ends_with_its_last_replica() {
-    let said = trace_of_swarm(&["--seeds=1", "--from=16621826", "--nodes=1", "--drives=6"]);
+    let said = simulate(&[
+        "--seeds=1",
+        "--from=32",
+        "--nodes=1",
+        "--faults=membership,eio,isolate",
+        "--clients=objects,downloads",
+        "--storm=8",
+        "--trace",
+    ]);
     assert!(said.contains("has outlived all replicas"), "{said}");
 }
 
