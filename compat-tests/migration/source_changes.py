@@ -211,6 +211,7 @@ def quota_limits_only_bytes(m: Migration) -> None:
     bucket.run("--iam")
     m.new.put_object(Bucket="quota", Key="next", Body="x")
     # As an older import left it.
+    m.node.command("quota", "unset", "--bucket", "quota")
     m.node.command("quota", "set", "--bucket", "quota", "--bytes", "1MiB")
     assert "number of objects" in bucket.run("--iam")["stderr"]
     bucket.run("--iam", "--overwrite-iam")
