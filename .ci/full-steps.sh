@@ -53,9 +53,9 @@ step seeds-3 background - simulator
 step_seeds_3() { new_seeds 1001 1500; }
 step seeds-five-nodes background - simulator
 step_seeds_five_nodes() { new_seeds 1501 1700 --nodes 5; }
-step seeds-drives-cluster background - simulator
+step seeds-drives-cluster background 20 simulator
 step_seeds_drives_cluster() { new_seeds 1701 1800 --drives 2; }
-step seeds-drives-one-node background - simulator
+step seeds-drives-one-node background 30 simulator
 step_seeds_drives_one_node() { new_seeds 1801 2000 --nodes 1 --drives 6; }
 
 step fuzz-build background -
@@ -125,19 +125,19 @@ step_full_disks() {
   tests/full_file_systems.sh "$minikv"
 }
 
-step accidents-nodes foreground - simulator
+step accidents-nodes foreground 10 simulator
 step_accidents_nodes() { accident_tests --full clocks: certificates: node_restores: cut_links: foreign_files:; }
 
-step accidents-disks foreground - simulator
+step accidents-disks foreground 20 simulator
 step_accidents_disks() { accident_tests --full space: drives: mirror: file_systems: direct_writes: data_dir_snapshots: healing: reclaiming_garbage:; }
 
-step accidents-backups foreground - simulator
+step accidents-backups foreground 10 simulator
 step_accidents_backups() { accident_tests --full backups_scheduled: backups_progress:; }
 
-step accidents-sites foreground - simulator
+step accidents-sites foreground 11 simulator
 step_accidents_sites() { accident_tests --full --jobs 3 cluster_growth: standby:; }
 
-step accidents-summary foreground - simulator
+step accidents-summary foreground 20 simulator
 step_accidents_summary() { accident_tests --full --jobs 2 usable_capacity: summary:; }
 
 step accidents-overload foreground - simulator
@@ -194,16 +194,16 @@ step_console_everyday() {
   compat-tests/console/run.sh "$minikv" bucket_access bucket_creation bulk_restore folders forms hosting keyboard_focus ca_download narrow_screens snapshots
 }
 
-step alerts foreground -
+step alerts foreground 1
 step_alerts() { compat-tests/observability/alerts.sh; }
 
 step compose-standby foreground - release
 step_compose_standby() { compat-tests/containers/run.sh --standby "$minikv"; }
 
-step traces foreground - release
+step traces foreground 3 release
 step_traces() { compat-tests/observability/traces.sh "$minikv"; }
 
-step keycloak foreground - release
+step keycloak foreground 9 release
 step_keycloak() {
   local version=26.0.7 download
   if [ ! -d "$cache/keycloak-$version" ]; then
@@ -217,19 +217,19 @@ step_keycloak() {
   PATH=$cache/keycloak-$version/bin:$PATH python3 compat-tests/sso/keycloak_and_samba.py "$minikv" keycloak
 }
 
-step vault foreground - release
+step vault foreground 12 release
 step_vault() {
   [ -x "$cache/vault/bin/vault" ] || micromamba create -y -q -p "$cache/vault" -c conda-forge vault=2.0.1 >/dev/null
   PATH=$cache/vault/bin:$PATH with_clients python -m kms.run "$minikv"
 }
 
-step samba foreground - release
+step samba foreground 2 release
 step_samba() {
   apt_install samba samba-ad-provision samba-dsdb-modules samba-vfs-modules winbind
   python3 compat-tests/sso/keycloak_and_samba.py "$minikv" samba
 }
 
-step packages foreground - release
+step packages foreground 2 release
 step_packages() {
   local packages
   packages=$(mktemp -d)
@@ -240,7 +240,7 @@ step_packages() {
   rm -r "$packages"
 }
 
-step release-files foreground - release
+step release-files foreground 4 release
 step_release_files() { compat-tests/release_files/workflow.sh "$minikv"; }
 
 # Unlike `containers`, this fails on a machine that cannot run them.
@@ -269,7 +269,7 @@ step_minio_setups() { compat-tests/containers/run.sh --minio-setups --must "$min
 step more-tools foreground - release
 step_more_tools() { bash compat-tests/install.sh --full; }
 
-step openapi foreground - more-tools
+step openapi foreground 4 more-tools
 step_openapi() { bash compat-tests/openapi/run.sh "$minikv"; }
 
 step all-clients foreground - more-tools
@@ -287,37 +287,37 @@ step_proxies() {
   done
 }
 
-step listen-addresses foreground - release
+step listen-addresses foreground 1 release
 step_listen_addresses() {
   apt_install iproute2
   python3 -m network.listen_addresses "$minikv"
 }
 
-step minio-migration foreground - more-tools
+step minio-migration foreground 3 more-tools
 step_minio_migration() {
   MINIKV_IMAGE=minikv with_clients compat-tests/containers/engine.sh --must "$minikv" "$clients/venv/bin/python" "$PWD/compat-tests/migration/identities.py" "$minikv"
 }
 
-step minio-history foreground - more-tools
+step minio-history foreground 7 more-tools
 step_minio_history() {
   with_clients python compat-tests/migration/object_history.py "$minikv"
   with_clients python compat-tests/migration/object_history.py "$minikv" --cluster
   with_clients python compat-tests/migration/source_changes.py "$minikv"
 }
 
-step other-stores foreground - release
+step other-stores foreground 2 release
 step_other_stores() {
   [ -x "$cache/stores/bin/weed" ] || micromamba create -y -q -p "$cache/stores" -c conda-forge garage=2.2.0 seaweedfs=4.18 >/dev/null
   PATH=$PATH:$cache/stores/bin with_clients python compat-tests/migration/other_stores.py "$minikv"
 }
 
-step site-failures foreground - more-tools
+step site-failures foreground 2 more-tools
 step_site_failures() { with_clients python compat-tests/replication/site_failures.py "$minikv"; }
 
-step minio-permissions foreground - more-tools
+step minio-permissions foreground 3 more-tools
 step_minio_permissions() { with_clients python -m permissions.run "$minikv"; }
 
-step minio-variations foreground - more-tools
+step minio-variations foreground 3 more-tools
 step_minio_variations() { with_clients python -m s3_api.variations.run "$minikv"; }
 
 step brokers foreground - more-tools

@@ -100,7 +100,7 @@ step_release() {
 step runner foreground 1
 step_runner() { .ci/test-runner; }
 
-step harness foreground -
+step harness foreground 1
 step_harness() { with_clients python -m pytest -q -p no:cacheprovider compat-tests/test_harness.py | sed 's/ passed in / passed, 0 failed in /'; }
 
 step helm foreground 1
