@@ -197,7 +197,7 @@ step_console_everyday() {
 step alerts foreground 1
 step_alerts() { compat-tests/observability/alerts.sh; }
 
-step compose-standby foreground - release
+step compose-standby foreground 2 release
 step_compose_standby() { compat-tests/containers/run.sh --standby "$minikv"; }
 
 step traces foreground 3 release
@@ -277,7 +277,7 @@ step_all_clients() { client_tests --full; }
 step clients-as-user foreground - more-tools
 step_clients_as_user() { client_tests --user aws-cli boto3 rclone mc restic s3cmd; }
 
-step proxies foreground - more-tools
+step proxies foreground 36 more-tools
 step_proxies() {
   apt_install nginx caddy haproxy
   [ -x "$cache/traefik/bin/traefik" ] || micromamba create -y -q -p "$cache/traefik" -c conda-forge traefik=3.7.1 >/dev/null
@@ -320,7 +320,7 @@ step_minio_permissions() { with_clients python -m permissions.run "$minikv"; }
 step minio-variations foreground 3 more-tools
 step_minio_variations() { with_clients python -m s3_api.variations.run "$minikv"; }
 
-step brokers foreground - more-tools
+step brokers foreground 14 more-tools
 step_brokers() {
   apt_install mosquitto nats-server rabbitmq-server redis-server
   command -v mvn >/dev/null || apt_install maven
