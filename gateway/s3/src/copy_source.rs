@@ -36,7 +36,7 @@ impl SourceName {
             None => (text, None),
         };
         let path = decode(path)?;
-        if path.starts_with("arn:") {
+        if path.starts_with("arn:") && !path.split('/').next().is_some_and(is_tenant_bucket) {
             // ARNs name access points, which minikv does not have.
             return Err(WireError::unsupported("access points in x-amz-copy-source"));
         }
@@ -61,7 +61,9 @@ impl SourceName {
     }
 
     pub fn text(&self) -> String {
-        let mut text = format!("{}/{}", self.bucket, canonical::encode(&self.key, true));
+        // The colon after a tenant stays as clients send it.
+        let bucket = canonical::encode(&self.bucket, false).replace("%3A", ":");
+        let mut text = format!("{bucket}/{}", canonical::encode(&self.key, true));
         if let Some(version) = &self.version {
             text.push_str("?versionId=");
             canonical::encode_into(&mut text, version, false);
@@ -111,5 +113,19 @@ mod tests {
         }
         let arn = SourceName::parse("arn:aws:s3:us-east-1:1:accesspoint/n/object/k");
         assert_eq!(arn.unwrap_err().code, "InvalidRequest");
+    }
+
+    #[test]
+    fn rewritten_source_names_the_same_tenant() {
+        for (text, bucket) in [
+            ("acme:photos/a", "acme:photos"),
+            ("/arn:photos/a", "arn:photos"),
+            ("%2561cme:photos/a", "%61cme:photos"),
+            ("a%3FversionId%3D1:photos/a", "a?versionId=1:photos"),
+        ] {
+            let source = SourceName::parse(text).unwrap();
+            assert_eq!(source.bucket, bucket);
+            assert_eq!(SourceName::parse(&source.text()).unwrap(), source);
+        }
     }
 }
