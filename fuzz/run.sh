@@ -31,11 +31,18 @@ build() {
 
 # Prints the result, and creates $passed/TARGET if the target has passed.
 run_target() { # TARGET
-  local log=$work/logs/$1.log status=0 executions coverage report
+  local log=$work/logs/$1.log status=0 process spent executions coverage report
   mkdir -p "$work/corpus/$1" "$work/findings" "$work/logs"
   # libFuzzer writes to the first corpus. The timeout is in real time, so it allows for a busy machine.
-  MINIKV_FUZZ_TARGET=$1 "$fuzzer" -max_total_time="$seconds" -timeout=120 -rss_limit_mb=2048 -print_final_stats=1 \
-    -artifact_prefix="$work/findings/$1-" "$work/corpus/$1" "fuzz/corpus/$1" >"$log" 2>&1 || status=$?
+  MINIKV_FUZZ_TARGET=$1 "$fuzzer" -timeout=120 -rss_limit_mb=2048 -print_final_stats=1 \
+    -artifact_prefix="$work/findings/$1-" "$work/corpus/$1" "fuzz/corpus/$1" >"$log" 2>&1 &
+  process=$!
+  # Its own limit is in real time too, of which a background job may get very little. On SIGUSR1, it reports and exits with 0.
+  while spent=$(ps -o cputimes= -p $process); do
+    [ "$spent" -lt "$seconds" ] || { kill -USR1 $process; break; }
+    sleep 1
+  done
+  wait $process || status=$?
   executions=$(sed -n 's/^stat::number_of_executed_units: *//p' "$log")
   coverage=$(sed -n 's/^#[0-9].* cov: \([0-9]*\) .*/\1/p' "$log" | tail -n 1)
   report=$(printf '%-20s %10s executions %7s edges' "$1" "${executions:-0}" "${coverage:-0}")
@@ -61,7 +68,6 @@ esac
 for target in "${targets[@]}"; do
   grep -qxF -- "$target" <<<"$(list)" || { echo "error: no target is named $target"; sed -n '3,5s/^# *//p' fuzz/run.sh; exit 2; } >&2
 done
-# To libFuzzer, 0 means forever.
 [[ $seconds =~ ^[1-9][0-9]*$ ]] || { echo "error: MINIKV_FUZZ_SECONDS must be a positive number" >&2; exit 2; }
 
 build

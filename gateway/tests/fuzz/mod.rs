@@ -1,8 +1,8 @@
 //! Runs the fuzz targets without a fuzzer: on every file in `fuzz/corpus`, and then on seeded
 //! mutations of them.
 //!
-//! By default this runs for a few seconds, on stable Rust. `MINIKV_FUZZ_SECONDS=600` turns it into
-//! a fuzzer without coverage guidance. `MINIKV_FUZZ_SEED` repeats a run, and `MINIKV_FUZZ_TARGET`
+//! By default this runs for a few seconds, on stable Rust. A large `MINIKV_FUZZ_INPUTS` makes it
+//! a fuzzer without coverage guidance. `MINIKV_FUZZ_SEED` varies the run, and `MINIKV_FUZZ_TARGET`
 //! selects one target. An input that makes a target panic is written to `MINIKV_FUZZ_FINDINGS` or
 //! the temporary directory, and its path is printed. Add it to the corpus to make it a test. With a
 //! nightly toolchain, `fuzz/run.sh TARGET` runs the same functions with coverage guidance.
@@ -11,7 +11,6 @@
 mod targets;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use targets::Target;
 
@@ -155,12 +154,8 @@ fn no_corpus_file_causes_a_panic() {
 /// Mutated inputs are rejected without a panic, and the asserted properties hold.
 #[test]
 fn no_corpus_mutation_causes_a_panic() {
-    let seconds = setting("MINIKV_FUZZ_SECONDS", 0);
-    let each = if seconds == 0 {
-        Duration::from_millis(500)
-    } else {
-        Duration::from_secs(seconds)
-    };
+    // A count and not a duration, so that every machine tests the same inputs.
+    let inputs = setting("MINIKV_FUZZ_INPUTS", 500);
     let seed = setting("MINIKV_FUZZ_SEED", 1);
     let only = std::env::var("MINIKV_FUZZ_TARGET").ok();
     for target in targets::all() {
@@ -169,17 +164,9 @@ fn no_corpus_mutation_causes_a_panic() {
         }
         let files = corpus(target.0);
         let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-        let (began, mut inputs) = (Instant::now(), 0_u64);
-        while began.elapsed() < each {
-            for _ in 0..64 {
-                try_input(target, &mutate(&mut dice, &files));
-            }
-            inputs += 64;
+        for _ in 0..inputs {
+            try_input(target, &mutate(&mut dice, &files));
         }
-        println!(
-            "{}: {inputs} inputs in {:.1} s, seed {seed}",
-            target.0,
-            began.elapsed().as_secs_f64()
-        );
+        println!("{}: {inputs} inputs, seed {seed}", target.0);
     }
 }
