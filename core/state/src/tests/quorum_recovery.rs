@@ -6,7 +6,8 @@ use minikv_proto::row::{MemberRole, NodeState};
 use minikv_proto::{entry as wire, row};
 
 use super::world::*;
-use crate::cluster_version::VersionRow;
+use crate::apply_result::ApplyResult;
+use crate::cluster_version::{self, VersionRow};
 use crate::entry::Body;
 use crate::read;
 
@@ -70,4 +71,35 @@ fn directory_removes_lost_nodes_and_never_reuses_their_ids() {
     w.done(Body::JoinNode(wire::JoinNode { node: Some(join) }));
     let ids = read::nodes(&w.rows).unwrap();
     assert_eq!(ids.last().map(|node| node.id), Some(1001));
+}
+
+/// Giving up nodes reads the version row, and a row that does not decode would halt the group.
+#[test]
+fn malformed_cluster_version_is_rejected_so_that_recovery_can_read_it() {
+    let mut w = World::of(GroupId::DIRECTORY, Vec::new());
+    w.done(Body::FoundCluster(wire::FoundCluster {
+        id: Bytes::from_static(&[7; 16]),
+        data_groups: 2,
+        root_access_key: "root".to_owned(),
+        root: Some(row::Credential::default()),
+        first_node: Some(row::Node {
+            id: 1,
+            weight: 1,
+            ..row::Node::default()
+        }),
+        ..wire::FoundCluster::default()
+    }));
+    let result = w.answer(Body::PutOpaque(wire::PutOpaque {
+        table: u32::from(cluster_version::TABLE),
+        key: Bytes::from_static(cluster_version::KEY),
+        value: Some(Bytes::from_static(&[0xff])),
+        revision: 0,
+    }));
+    w.done(Body::GiveUpNodes(wire::GiveUpNodes {
+        members: vec![1],
+        nodes: vec![1],
+        ..wire::GiveUpNodes::default()
+    }));
+    assert!(matches!(result, ApplyResult::Refused(_)), "{result:?}");
+    assert_eq!(VersionRow::read(&w.rows).unwrap().version().0, 2);
 }
