@@ -10,13 +10,14 @@ use minikv_base::ids::{BucketId, GroupId, TenantId, VShard};
 use minikv_base::types::content::{Malformed, group_of, vshard_of};
 use minikv_base::types::{AccountId, Refusal};
 use minikv_proto::{entry as wire, row};
+use prost::Message;
 
 use super::apply_context::{ApplyContext, Stop, unsupported};
 use super::apply_result::{Done, TryAgain, bucket_of_row};
 use super::content::of_row;
 use super::intent::TxnRef;
 use super::write_set::damaged;
-use super::{identity, keys, lock};
+use super::{cluster_version, identity, keys, lock};
 
 /// The tenant that exists from the start.
 const DEFAULT_TENANT: TenantId = TenantId(1);
@@ -257,6 +258,13 @@ impl ApplyContext<'_> {
                 .is_some_and(|value| value.len() > MAX_SETTINGS)
         {
             return Err(Malformed("row").into());
+        }
+        // `give_up_nodes` decodes this row, and would halt the group if it could not.
+        if table == cluster_version::TABLE
+            && put.key == cluster_version::KEY
+            && let Some(value) = &put.value
+        {
+            row::ClusterVersion::decode(&value[..]).map_err(|_| Malformed("cluster version"))?;
         }
         let key = if table == super::group_time::TABLE {
             keys::group_time()
