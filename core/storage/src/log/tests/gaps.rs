@@ -1,20 +1,26 @@
-//! Gaps between indexes that are too long for a slot per missing entry.
+//! Gaps between indexes or segment numbers that are too long to list, and counters that are out of
+//! range.
 
 use bytes::Bytes;
-use minikv_sim::SimDisk;
+use minikv_sim::{self as sim, SimDisk};
 
-use super::harness::{G1, dir, disk, id, reopen};
+use super::harness::{G1, dir, disk, id, open_with, reopen, small};
 use crate::log::batch::{BatchSequence, lay_out};
 use crate::log::checksum::Stamp;
 use crate::log::ledger::Standing;
 use crate::log::record::{Draft, RecordSubject};
 use crate::log::segment::{FIRST_BATCH, Segment, SegmentHeader};
-use crate::log::{GroupDamage, Position, Stream};
+use crate::log::{CompleteUpTo, GroupDamage, Position, Stream};
 
 const FAR: u64 = 1 << 40;
 
 /// A log that has only these records.
 fn log_with(records: &[Draft]) -> SimDisk {
+    log_with_batch(1, records)
+}
+
+/// A log whose only batch has this number.
+fn log_with_batch(number: u64, records: &[Draft]) -> SimDisk {
     let header = SegmentHeader {
         stream: Stream::Meta,
         number: 1,
@@ -25,7 +31,7 @@ fn log_with(records: &[Draft]) -> SimDisk {
         stream: Stream::Meta,
         stamp: Stamp::of(header.log_id, 1),
         incarnation: 1,
-        number: 1,
+        number,
     };
     let at = Position::new(1, FIRST_BATCH);
     let mut bytes = header.page().to_vec();
@@ -95,5 +101,24 @@ fn long_gap_is_harmless_once_it_is_purged() {
     for mut records in long_gaps() {
         records.push(purge(FAR - 1));
         assert!(damage_after_recovery(&log_with(&records)).is_whole());
+    }
+}
+
+/// Why the log does not open.
+fn rejection(disk: &SimDisk) -> String {
+    sim::run(1, async {
+        let opened = open_with(disk, small(), CompleteUpTo::default()).await;
+        opened.err().unwrap().to_string()
+    })
+}
+
+#[test]
+fn impossible_counter_is_rejected_with_a_fix() {
+    let index = log_with(&[entry(u64::MAX)]);
+    let batch = log_with_batch(u64::MAX / 2 + 1, &[entry(0)]);
+    for disk in [index, batch] {
+        let error = rejection(&disk);
+        assert!(error.contains("out of range"), "{error}");
+        assert!(error.contains("restore a backup"), "{error}");
     }
 }
