@@ -83,6 +83,13 @@ impl LogError {
             cause: cause.into(),
         }
     }
+
+    /// A value that no writer produces, although its checksum is valid. `minikv recover` cannot
+    /// help, because it has to open the log too.
+    pub(super) fn impossible(step: impl Into<Arc<str>>, what: &str) -> LogError {
+        let fix = "restore a backup, or replace the node if it belongs to a cluster";
+        LogError::io(step, format!("{what}; {fix}").as_str())
+    }
 }
 
 /// An error's underlying cause, shared by all its clones. Two causes are equal if their text is

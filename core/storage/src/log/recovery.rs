@@ -236,7 +236,7 @@ fn scan(
     if end.incarnation > u32::MAX / 2 || end.number > u64::MAX / 2 {
         let step = format!("reading the {stream} stream before {}", end.position);
         let what = "the number or incarnation of a batch is out of range";
-        return Err(LogError::io(step, what));
+        return Err(LogError::impossible(step, what));
     }
     let newest = manifest.newest[stream.at()].max(complete.segment());
     let for_entries = oldest_segment_with_entries(&replayed, files, end.position);

@@ -82,7 +82,8 @@ fn spend(budget: &mut u64, slots: u64) -> bool {
 fn check_index(id: LogId, at: Position) -> Result<(), LogError> {
     if id.index == u64::MAX {
         let step = format!("reading {}", window_name(at));
-        return Err(LogError::io(step, "the index of an entry is out of range"));
+        let what = "the index of an entry is out of range";
+        return Err(LogError::impossible(step, what));
     }
     Ok(())
 }

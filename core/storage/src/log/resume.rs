@@ -115,7 +115,8 @@ pub(super) async fn resume(
     let opening = batch::lay_out(&sequence, flags, at, durable_end, standing.iter());
     if room(at, segments) < opening.length as usize {
         let step = format!("opening log/{}", Segment::name(stream, at.segment()));
-        return Err(LogError::io(step, "it is too short for its first batch"));
+        let what = "it is too short for its first batch";
+        return Err(LogError::impossible(step, what));
     }
     write(segments, at, &opening).await?;
     batch_starts.note(at);
