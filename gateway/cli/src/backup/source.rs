@@ -214,4 +214,27 @@ mod tests {
         bytes[50] ^= 1;
         assert_eq!(in_frames(&bytes), Err(changed_on_its_way()));
     }
+
+    #[test]
+    fn invalid_list_of_groups_is_not_reported_as_wrong_rows() {
+        let group = |group, digest: &str| BackedUpGroup {
+            group,
+            node: 1,
+            term: 1,
+            index: 1,
+            digest: digest.repeat(16),
+        };
+        for second in [group(2, "00"), group(1, "zz")] {
+            let store = BackedUpStore {
+                cluster: String::new(),
+                cluster_version: 1,
+                groups: vec![group(0, "00"), second],
+                keyring: None,
+            };
+            assert_eq!(
+                check_store(&store).unwrap_err().what,
+                "the server sent an invalid list of groups: group 1 is missing, out of place or malformed"
+            );
+        }
+    }
 }
