@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::Method;
 use minikv_admin::http::backups::{BackedUpGroup, BackedUpStore, BackupBegun, ROUTE};
 use minikv_base::env::task;
-use minikv_node::backup::{PayloadPiece, check_groups};
+use minikv_node::backup::{PayloadPiece, RestoreError, check_groups};
 use minikv_proto::backup::{Answer, Item, Read};
 use minikv_service::tenancy::bandwidth::Bandwidth;
 use minikv_state::entry::crc64;
@@ -44,9 +44,16 @@ fn changed_on_its_way() -> Failure {
 pub fn check_store(store: &BackedUpStore) -> Result<(), Failure> {
     check_version(store)?;
     let groups = groups_of(store).and_then(|groups| check_groups(&groups));
-    groups.map_err(|why| {
+    groups.map_err(|error| {
+        let why = match error {
+            // Its own text is about a backup's rows, and none have been read yet.
+            RestoreError::OtherRows(group) => {
+                format!("group {group} is missing, out of place or malformed")
+            }
+            error => error.to_string(),
+        };
         let what = format!("the server sent an invalid list of groups: {why}");
-        Failure::new(Exit::Failure, what)
+        Failure::new(Exit::Failure, what).fix("use the same version of minikv as the server")
     })
 }
 
