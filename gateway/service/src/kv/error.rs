@@ -207,3 +207,19 @@ impl fmt::Display for KvCallError {
 }
 
 impl std::error::Error for KvCallError {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn value_without_another_copy_is_not_referred_to_repair() {
+        let error = OpError::Damaged {
+            object: "bucket/key".to_owned(),
+            what: "data checksum mismatch".to_owned(),
+        };
+        let fix = KvCallError::of(error, &"key").fix.unwrap();
+        assert!(fix.contains("minikv verify --deep"), "{fix}");
+        assert!(!fix.contains("minikv repair"), "{fix}");
+    }
+}
