@@ -182,9 +182,8 @@ impl KvCallError {
             }
             OpError::Unknown(_) => KvCallError::new(KvErrorKind::Unknown, message)
                 .fix("read the key before you write it again"),
-            OpError::Damaged { .. } => {
-                KvCallError::new(KvErrorKind::Damaged, message).fix("minikv repair")
-            }
+            OpError::Damaged { .. } => KvCallError::new(KvErrorKind::Damaged, message)
+                .fix("run minikv verify --deep to see what is damaged and what to do"),
             _ => KvCallError::new(KvErrorKind::Invalid, message),
         }
     }
