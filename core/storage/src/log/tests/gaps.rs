@@ -1,5 +1,5 @@
-//! Gaps between indexes or segment numbers that are too long to list, and counters that are out of
-//! range.
+//! Gaps between indexes that are too long for a slot per missing entry, and counters that are out
+//! of range.
 
 use bytes::Bytes;
 use minikv_sim::{self as sim, SimDisk};
