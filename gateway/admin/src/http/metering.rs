@@ -24,7 +24,7 @@ pub const ROUTE: &str = "/admin/v1/metering";
 #[serde(deny_unknown_fields)]
 pub(super) struct MeteringQuery {
     /// Such as `2027-01`, in UTC. Defaults to the current month.
-    #[schemars(regex(pattern = "^[0-9]{4}-(0[1-9]|1[0-2])$"))]
+    #[schemars(regex(pattern = "^(19[7-9][0-9]|[2-9][0-9]{3})-(0[1-9]|1[0-2])$"))]
     month: Option<String>,
     /// Selects the existing and deleted tenants with this name. Defaults to all that are visible to
     /// the caller.

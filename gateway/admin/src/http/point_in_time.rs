@@ -20,10 +20,14 @@ use super::identity::AdminContext;
 use super::wire::{Path, Query};
 use super::{access, answer, quotas, refusal};
 
+/// Narrows RFC 3339 as `parse_time` does: no year before 1970, leap second or lowercase letter.
+const TIME: &str = r"^(19[7-9][0-9]|[2-9][0-9]{3})-(0[1-9]|1[0-2])-(0[1-9]|[12][0-9]|3[01])T([01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](\.[0-9]+)?(Z|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$";
+
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BrowseQuery {
     /// A time in RFC 3339 format.
+    #[schemars(regex(pattern = TIME), extend("format" = "date-time"))]
     at: String,
     #[serde(default)]
     prefix: String,
@@ -36,6 +40,7 @@ pub struct BrowseQuery {
 #[serde(deny_unknown_fields)]
 pub struct RewindQuery {
     /// A time in RFC 3339 format.
+    #[schemars(regex(pattern = TIME), extend("format" = "date-time"))]
     to: String,
     #[serde(default)]
     prefix: String,

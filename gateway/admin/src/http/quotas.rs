@@ -158,7 +158,9 @@ fn own_namespace(by: &AdminContext) -> Option<&str> {
 #[derive(Clone, PartialEq, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HistoryOf {
+    /// Cannot be combined with `bucket`.
     tenant: Option<String>,
+    /// Cannot be combined with `tenant`.
     bucket: Option<String>,
 }
 

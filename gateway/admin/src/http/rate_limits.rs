@@ -9,9 +9,10 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use minikv_cluster::kv::TenantRates;
 use minikv_service::ops::{self, OpError};
-use minikv_service::tenancy::rates::RateChange;
+use minikv_service::tenancy::rates::{MIN_BYTES_PER_SECOND, RateChange};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::identity::AdminContext;
 use super::quotas::{Kind, refused, root, unknown};
@@ -39,8 +40,15 @@ pub struct AllRateLimits {
 #[derive(Clone, PartialEq, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RateLimitChange {
+    /// 0 removes the limit. Required unless `bytes_per_second` is given.
     requests_per_second: Option<u32>,
+    /// 0 removes the limit. Required unless `requests_per_second` is given.
+    #[schemars(extend("anyOf" = valid_bandwidths()))]
     bytes_per_second: Option<u64>,
+}
+
+fn valid_bandwidths() -> Value {
+    json!([{ "maximum": 0 }, { "minimum": MIN_BYTES_PER_SECOND }])
 }
 
 impl TenantRateLimits {

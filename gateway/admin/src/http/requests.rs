@@ -15,7 +15,7 @@ use minikv_model::object::span;
 use minikv_service::tenancy::audit::record::{Identity, Lines, Parameters, Record, cut, is_read};
 use minikv_service::tenancy::audit::search::seen_by;
 use minikv_service::trace::{KEPT, MESSAGE, RecentCoverage, RequestRecord};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -94,6 +94,16 @@ pub async fn explain(by: AdminContext, Path(request): Path<String>) -> Response 
             refusal(StatusCode::NOT_FOUND, "NoSuchRequest", &words)
         }
     }
+}
+
+/// The IDs that `read_id` accepts.
+pub(super) fn id_schema(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "description": "The x-amz-request-id header of a response.",
+        "type": "string",
+        "pattern": "^[0-9A-Fa-f]{16}$",
+        "not": { "const": "0000000000000000" },
+    })
 }
 
 fn read_id(text: &str) -> Option<u64> {

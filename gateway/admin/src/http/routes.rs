@@ -284,6 +284,7 @@ pub static ROUTES: &[Route] = routes! {
     GET "/admin/v1/requests/{request}" => requests::explain, Policy(ReadAudit), All,
         operation("explainRequest",
             "Get the outcome of a recent request to this server, and the duration of each step")
+            .place_with("request", requests::id_schema)
             .answers::<requests::RequestExplained>().or(&[404]);
 
     // These span all tenants.
@@ -429,7 +430,7 @@ pub static ROUTES: &[Route] = routes! {
             .answers::<identity::Done>().or(&[404, 409]);
     PUT "/admin/v1/tenants/{tenant}/suspension" => tenants::suspend, Policy(ManageTenants), Nodes,
         operation("suspendTenant", "Deny all requests, or all writes, by a tenant and to its buckets")
-            .body::<tenants::SuspensionRequest>().answers::<tenants::TenantSuspension>()
+            .optional_body::<tenants::SuspensionRequest>().answers::<tenants::TenantSuspension>()
             .or(&[404, 409]);
     DELETE "/admin/v1/tenants/{tenant}/suspension" => tenants::resume, Policy(ManageTenants), Nodes,
         operation("resumeTenant", "End a tenant's suspension")
@@ -488,7 +489,7 @@ pub static ROUTES: &[Route] = routes! {
             .answers::<DeclaredState>();
     POST "/admin/v1/state" => declared::apply, Root, Nodes,
         operation("applyState", "Create or update the items of a declared state")
-            .query::<ApplyOptions>().body::<DeclaredState>()
+            .query::<ApplyOptions>().optional_body::<DeclaredState>()
             .answers::<declared::AppliedChanges>().or(&[409]);
 
     // Defining a provider makes the server connect to an address, and trust what it says.
@@ -517,7 +518,7 @@ pub static ROUTES: &[Route] = routes! {
             .query::<identity::OfUser>().answers::<identity::AccessKeys>().paged().or(&[404]);
     POST KEYS => identity::create_access_key, AccessKeys, Nodes,
         operation("createAccessKey", "Create an access key")
-            .body::<identity::KeyRequest>().answers::<identity::KeyAnswer>().or(&[404, 409]);
+            .optional_body::<identity::KeyRequest>().answers::<identity::KeyAnswer>().or(&[404, 409]);
     DELETE "/admin/v1/access-keys/{key}" => identity::delete_access_key, AccessKeys, Nodes,
         operation("deleteAccessKey", "Delete an access key")
             .answers::<identity::Done>().or(&[404, 409]);
@@ -529,7 +530,7 @@ pub static ROUTES: &[Route] = routes! {
     POST "/admin/v1/access-keys/{key}/edit" => identity::edit_access_key,
         AccessKeys, Nodes,
         operation("editAccessKey", "Change a key's secret, expiration or restricting policy")
-            .body::<identity::KeyEdit>().answers::<identity::Done>().or(&[404, 409]);
+            .optional_body::<identity::KeyEdit>().answers::<identity::Done>().or(&[404, 409]);
     POST "/admin/v1/access-keys/{key}/{what}" => identity::change_access_key,
         AccessKeys, Nodes,
         operation("changeAccessKey", "Disable or enable an access key")

@@ -128,6 +128,7 @@ struct SaidWrite {
     #[schemars(regex(pattern = schema_rules::BASE64), extend("type" = "string"))]
     value64: Option<String>,
     /// Stored with the value.
+    #[schemars(regex(pattern = schema_rules::CONTENT_TYPE))]
     content_type: Option<String>,
     /// Time to live: `30s`, `5m`, `12h`, `7d`, or `never`.
     #[schemars(regex(pattern = schema_rules::TTL), extend("type" = "string"))]

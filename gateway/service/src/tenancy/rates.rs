@@ -43,7 +43,7 @@ const MAX_BACKLOG: Duration = Duration::from_secs(5);
 /// Some SDKs time out after 30 s. Later requests pay for the rest of a larger batch.
 const MAX_BATCH_DELAY: Duration = Duration::from_secs(20);
 /// A lower limit is probably a number without its unit.
-const MIN_BYTES_PER_SECOND: u64 = 16 << 10;
+pub const MIN_BYTES_PER_SECOND: u64 = 16 << 10;
 
 /// Requests per second. 0 means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -18,6 +18,7 @@ use crate::http::wire::Query;
 #[serde(deny_unknown_fields)]
 pub struct ImpactQuery {
     /// `drain-drive`, `remove-drive`, `drain-node`, `remove-node` or `set-scheme`.
+    #[schemars(extend("enum" = ["drain-drive", "remove-drive", "drain-node", "remove-node", "set-scheme"]))]
     change: String,
     /// The ID of the drive, the ID or host name of the node, or the scheme.
     subject: String,

@@ -34,6 +34,7 @@ pub(super) struct Operation {
     response_headers: Headers,
     accepts_basic: bool,
     body: Option<SchemaOf>,
+    requires_body: bool,
     /// Whether the body is arbitrary bytes.
     takes_bytes: bool,
     /// The response schema. `None` means a text response.
@@ -59,6 +60,7 @@ pub(super) const fn operation(id: &'static str, about: &'static str) -> Operatio
         response_headers: &[],
         accepts_basic: false,
         body: None,
+        requires_body: true,
         takes_bytes: false,
         answer: None,
         kind: "text/plain",
@@ -79,15 +81,25 @@ impl Operation {
         self
     }
 
-    pub(super) const fn place<T: JsonSchema>(mut self, name: &'static str) -> Operation {
+    pub(super) const fn place<T: JsonSchema>(self, name: &'static str) -> Operation {
+        self.place_with(name, T::json_schema)
+    }
+
+    pub(super) const fn place_with(mut self, name: &'static str, schema: SchemaOf) -> Operation {
         assert!(self.places[1].is_none(), "`places` is full");
-        self.places = [Some((name, T::json_schema)), self.places[0]];
+        self.places = [Some((name, schema)), self.places[0]];
         self
     }
 
     pub(super) const fn body<T: JsonSchema>(mut self) -> Operation {
         self.body = Some(SchemaGenerator::subschema_for::<T>);
         self
+    }
+
+    /// A body that a request may omit, which is the same as sending `{}`.
+    pub(super) const fn optional_body<T: JsonSchema>(mut self) -> Operation {
+        self.requires_body = false;
+        self.body::<T>()
     }
 
     pub(super) const fn answers<T: JsonSchema>(mut self) -> Operation {
@@ -185,7 +197,7 @@ impl Operation {
         });
         if let Some(body) = self.body {
             described["requestBody"] = json!({
-                "required": true,
+                "required": self.requires_body,
                 "content": { "application/json": { "schema": body(requests) } },
             });
         }
@@ -283,7 +295,20 @@ fn template(path: &str) -> String {
 }
 
 fn parameter(place: &str, name: &str, required: bool, schema: Value) -> Value {
-    json!({ "name": name, "in": place, "required": required, "schema": schema })
+    json!({ "name": name, "in": place, "required": required, "schema": bounded(schema) })
+}
+
+/// Adds the maximum of an integer type, which schemars omits for 32 and 64 bits.
+fn bounded(mut schema: Value) -> Value {
+    let maximum = match schema["format"].as_str() {
+        Some("uint32") => u64::from(u32::MAX),
+        Some("uint64" | "uint") => u64::MAX,
+        _ => return schema,
+    };
+    if schema["maximum"].is_null() {
+        schema["maximum"] = maximum.into();
+    }
+    schema
 }
 
 /// A URL cannot express null, so null parameters are omitted instead.
