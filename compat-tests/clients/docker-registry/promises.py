@@ -27,6 +27,7 @@ config.write_text(json.dumps({  # JSON is YAML
         "s3": {
             "region": "us-east-1", "regionendpoint": os.environ["ENDPOINT"], "bucket": BUCKET, "secure": os.environ["SCHEME"] == "https",
             "accesskey": os.environ["AWS_ACCESS_KEY_ID"], "secretkey": os.environ["AWS_SECRET_ACCESS_KEY"],
+            "forcepathstyle": True,  # Otherwise, version 3 puts the bucket in front of an IP address too.
         },
         "delete": {"enabled": True},
         "redirect": {"disable": False},
