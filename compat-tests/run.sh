@@ -57,8 +57,9 @@ export PYTHONPATH="$here" PYTHONDONTWRITEBYTECODE=1
 export DATA="$scratch/data"
 python3 "$here/clients/make_data.py" "$DATA"
 
-root_secret="compat-$(head -c 18 /dev/urandom | base64 | tr -d '/+=')"
-export AWS_ACCESS_KEY_ID=compat-test-key AWS_SECRET_ACCESS_KEY=$root_secret
+ROOT_SECRET="compat-$(head -c 18 /dev/urandom | base64 | tr -d '/+=')"
+export ROOT_KEY=compat-test-key ROOT_SECRET
+export AWS_ACCESS_KEY_ID=$ROOT_KEY AWS_SECRET_ACCESS_KEY=$ROOT_SECRET
 export AWS_REGION=us-east-1 AWS_DEFAULT_REGION=us-east-1
 export AWS_CONFIG_FILE="$scratch/no-config" AWS_SHARED_CREDENTIALS_FILE="$scratch/no-credentials" AWS_EC2_METADATA_DISABLED=true
 unset AWS_SESSION_TOKEN AWS_PROFILE
@@ -69,7 +70,7 @@ trust() { # CA
 }
 
 use_endpoints() { export SCHEME=$1 ENDPOINT=$1://$s3 AWS_ENDPOINT_URL=$1://$s3 HTTP_ENDPOINT=$1://$http; }
-with_root_keys() { MINIKV_ROOT_ACCESS_KEY=compat-test-key MINIKV_ROOT_SECRET_KEY=$root_secret "$@"; }
+with_root_keys() { MINIKV_ROOT_ACCESS_KEY=$ROOT_KEY MINIKV_ROOT_SECRET_KEY=$ROOT_SECRET "$@"; }
 
 start_server() { # SCHEME
   export STORE=$scratch/store-$1 # contains the root credentials

@@ -1,7 +1,7 @@
 # Sourced by every client's run.sh. `check NAME COMMAND...` runs the command as one check and records
 # the outcome in $RESULTS as "client<TAB>scheme<TAB>name<TAB>ok|FAIL<TAB>reason".
 # Set by run.sh: CLIENT, SCHEME, ENDPOINT, BUCKET (created and emptied by the client), DATA (files), WORK (scratch), RESULTS,
-# and NODE_ENDPOINT if ENDPOINT is a gateway.
+# ROOT_KEY and ROOT_SECRET (for administration), and NODE_ENDPOINT if ENDPOINT is a gateway.
 
 record() { # NAME ok|FAIL REASON
   printf '%s\t%s\t%s\t%s\t%s\n' "$CLIENT" "$SCHEME" "$1" "$2" "$3" >>"$RESULTS"

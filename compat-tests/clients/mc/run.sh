@@ -93,7 +93,7 @@ kill "$hook"
 
 # Administration. A MinIO user maps to a user with an access key of the same name.
 # A gateway rejects changes to users, so they go to a node. The user's own requests still go to the gateway.
-[ -z "${NODE_ENDPOINT:-}" ] || check "alias set for a node" $mc alias set m "$NODE_ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY"
+check "alias set for root" $mc alias set m "${NODE_ENDPOINT:-$ENDPOINT}" "$ROOT_KEY" "$ROOT_SECRET"
 user="$CLIENT-user" key="$CLIENT-key-1" policy="$CLIENT-photos"
 cat >"$WORK/policy.json" <<JSON
 {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::$BUCKET/*"]}]}
