@@ -245,7 +245,11 @@ fn pages_of(vault: &Path, shard: VShard) -> Vec<PathBuf> {
 
 #[test]
 fn export_from_a_backup_searches_all_pages_of_a_shard() {
-    let side = Side::start_with(&[("MINIKV_FSYNC", "never")]);
+    // Faster, but a cluster does not allow it.
+    let side = match process::five_nodes::is_enabled() {
+        true => Side::start(),
+        false => Side::start_with(&[("MINIKV_FSYNC", "never")]),
+    };
     let dir = side.home.path();
     // A version ID is valid only in its key's shard, which depends on the bucket's ID.
     side.put("/photos/other", "other");

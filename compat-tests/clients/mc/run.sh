@@ -92,7 +92,7 @@ check "target delete" target delete
 kill "$hook"
 
 # Administration. A MinIO user maps to a user with an access key of the same name.
-# A gateway rejects changes to users, so they go to a node. The user's own requests still go to the gateway.
+# A gateway rejects changes to users and keys, so they go to a node. The user's other requests go to the gateway.
 check "alias set for root" $mc alias set m "${NODE_ENDPOINT:-$ENDPOINT}" "$ROOT_KEY" "$ROOT_SECRET"
 user="$CLIENT-user" key="$CLIENT-key-1" policy="$CLIENT-photos"
 cat >"$WORK/policy.json" <<JSON
@@ -123,7 +123,7 @@ check "admin commands are denied to an ordinary user" refused "do not allow" as_
 check "admin user add sets a new secret" bash -c "$mc admin user add m $user second-secret"
 check "the old secret is refused" refused "" as_user first-secret ls u
 check "the new secret is accepted" as_user second-secret ls u
-check "a user creates its own access key" as_user second-secret admin accesskey create u --description "for backups"
+ENDPOINT=${NODE_ENDPOINT:-$ENDPOINT} check "a user creates its own access key" as_user second-secret admin accesskey create u --description "for backups"
 check "a user lists its own access keys" as_user second-secret admin accesskey ls u
 check "root creates its own access key" bash -c "$mc admin accesskey create m --access-key $key && $mc admin accesskey ls m --self | grep -q $key && $mc admin accesskey rm m $key"
 check "admin group add" $mc admin group add m "$user-group" "$user"

@@ -62,7 +62,7 @@ impl Mc<'_> {
 fn built_in_policy_names_can_be_redefined() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     let mc = Mc(&server, Key::of_root(dir));
     let earlier = Key::of_new_user(dir, "earlier", "readwrite");
     let ann = Key::of_new_user(dir, "ann", "readonly");
@@ -110,7 +110,7 @@ fn built_in_policy_names_can_be_redefined() {
 fn only_attachments_from_mc_follow_a_redefinition() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     let mc = Mc(&server, Key::of_root(dir));
     let users = ["ann", "bob", "cat"].map(|name| Key::of_new_user(dir, name, "readonly"));
     let writers = || users.each_ref().map(|user| may_write(&server, user, "a"));
@@ -140,7 +140,7 @@ fn only_attachments_from_mc_follow_a_redefinition() {
 fn defining_admin_does_not_overwrite_minio_admin() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     let mc = Mc(&server, Key::of_root(dir));
     let read = policy("Allow", "s3:GetObject");
     assert_eq!(
@@ -160,7 +160,7 @@ fn defining_admin_does_not_overwrite_minio_admin() {
 #[test]
 fn user_changes_its_own_password() {
     let home = tempfile::tempdir().unwrap();
-    let server = Server::start(home.path(), &[]);
+    let server = Server::start_node(home.path(), &[]);
     let (root, ann) = (
         Mc(&server, Key::of_root(home.path())),
         Mc(&server, key("ann")),
@@ -179,7 +179,7 @@ fn user_changes_its_own_password() {
 fn imported_policies_keep_their_names() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     let mc = Mc(&server, Key::of_root(dir));
     let (read, all) = (policy("Allow", "s3:GetObject"), policy("Allow", "s3:*"));
     let policies =
@@ -198,7 +198,7 @@ fn imported_policies_keep_their_names() {
 fn parallel_calls_all_take_effect() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     let mc = Mc(&server, Key::of_root(dir));
     let (root, address) = (&mc.1, &server.s3);
     let together = |calls: [(String, Vec<u8>); 3]| {
@@ -253,7 +253,7 @@ fn parallel_calls_all_take_effect() {
 fn service_account_cannot_lock_out_its_user() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     let (root, app) = (Mc(&server, Key::of_root(dir)), Mc(&server, key("app")));
     cli(dir, "user create ann");
     for id in ["ann", "app"] {
@@ -298,7 +298,7 @@ fn service_account_cannot_lock_out_its_user() {
 fn user_cannot_revive_a_disabled_or_expired_key() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     let mut files = json!({
         "users": { "ann": { "secretKey": SECRET, "status": "enabled" } },
         "svcaccts": { "off": account("ann", Value::Null), "old": account("ann", Value::Null) },
@@ -331,7 +331,7 @@ fn user_cannot_revive_a_disabled_or_expired_key() {
 fn redefinition_needs_the_permissions_of_the_policy_that_it_hides() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let server = Server::start(dir, &[]);
+    let server = Server::start_node(dir, &[]);
     put_policy(dir, "manage", "Allow", "minikv:ManagePolicies", "*");
     let mc = Mc(&server, Key::of_new_user(dir, "ann", "manage"));
     cli(dir, "policy attach readonly --user ann");

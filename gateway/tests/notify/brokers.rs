@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::receiver::Receiver;
 use super::{ALL, Server, World, document};
-use crate::process::{repository, run_examples};
+use crate::process::{five_nodes, repository, run_examples};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -69,6 +69,9 @@ fn event_is_repeated_until_the_broker_acknowledges_it() {
 
 #[test]
 fn minio_variables_define_a_target_but_never_replace_one_that_root_defined() {
+    if five_nodes::skips("a gateway ignores the variables") {
+        return;
+    }
     let (receiver, own) = (Receiver::start(), Receiver::start());
     let (world, url) = (World::start(), receiver.url());
     world.define("OWN", &own.url());
