@@ -1,5 +1,6 @@
 //! https, as operators and commands see it.
 
+use std::io::{Read, Write};
 use std::time::Duration;
 
 use minikv_tests::Poller;
@@ -112,6 +113,24 @@ fn tls_auto_needs_one_flag_and_nothing_else() {
     let server = Server::start(dir, &["--tls", "auto"]);
     assert_eq!(server.ready["ca_cert"].as_str().unwrap(), ca);
     assert_eq!(ok(dir, &["get", "hello"]), "hello\n");
+}
+
+#[test]
+fn ip_address_as_the_server_name_is_not_logged() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start_node(dir.path(), &["--tls", "auto"]);
+    let with_length = |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes(), bytes].concat();
+    let names = with_length(&[&[0][..], &with_length(b"127.0.0.1")].concat());
+    let extensions = with_length(&[&[0, 0][..], &with_length(&names)].concat());
+    // The version, a random value, no session, one cipher suite and no compression.
+    let fields = [&[3, 3][..], &[7; 32], &[0, 0, 2, 0xc0, 0x2b, 1, 0]].concat();
+    let client_hello = [&[1, 0][..], &with_length(&[fields, extensions].concat())].concat();
+    let record = [&[22, 3, 1][..], &with_length(&client_hello)].concat();
+    let mut connection = std::net::TcpStream::connect(&server.s3).unwrap();
+    connection.write_all(&record).unwrap();
+    connection.read_exact(&mut [0]).unwrap();
+    let log = std::fs::read_to_string(dir.path().join("server.log")).unwrap();
+    assert!(!log.contains("SNI"), "{log}");
 }
 
 /// Commands on this machine trust the certificate in the file of --tls-cert, whatever name it has.

@@ -13,7 +13,9 @@ use tracing_subscriber::EnvFilter;
 /// Default filters for libraries that log too much at `info` or `error`: openraft logs every step
 /// of an election, and s3s logs every 404. To enable such a library's logs, name it in the log
 /// filter. The broker clients repeat what the delivery queue reports, and may trace credentials.
-const QUIET: &str = "openraft=error,s3s=off,hyper=warn,async_nats=off,lapin=off,rskafka=off";
+/// rustls warns about each connection of a client that sends an IP address as the server name.
+const QUIET: &str = "openraft=error,s3s=off,hyper=warn,async_nats=off,lapin=off,rskafka=off,\
+    rustls::msgs::handshake=error";
 
 /// Log targets are module paths in the crate that defines the module, but filters may use the public
 /// paths of `minikv` and `minikv_core`. Each row is a public path and the target that it stands for.
