@@ -121,7 +121,8 @@ step_kills() {
 
 step full-disks foreground - release
 step_full_disks() {
-  MINIKV_BINARY=$minikv tests/disk_full.sh 2G
+  MINIKV_BINARY=$minikv tests/disk_full.sh 2G large
+  MINIKV_BINARY=$minikv tests/disk_full.sh 256M small
   tests/full_file_systems.sh "$minikv"
 }
 
