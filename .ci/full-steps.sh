@@ -3,16 +3,18 @@
 
 earlier=$cache/releases
 
+# Unoptimized, because optimizing them takes longer than the tests that run them.
 # They share the build of their dependencies. Fresh timestamps keep cargo from mistaking one commit's crates for another's.
-step earlier-releases background -
+step earlier-releases background 25
 step_earlier_releases() {
   local commit checkout
   for commit in 447e5fb fe3897d c91887e 7d2d317; do
     [ ! -x "$earlier/$commit/minikv" ] || continue
     checkout=$(mktemp -d)
     git archive "$commit" | tar -x --touch -C "$checkout"
-    cargo build --release --locked --quiet --manifest-path "$checkout/Cargo.toml" --target-dir "$earlier/target" --bin minikv
-    install -D "$earlier/target/release/minikv" "$earlier/$commit/minikv"
+    CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false \
+      cargo build --locked --quiet --manifest-path "$checkout/Cargo.toml" --target-dir "$earlier/target" --bin minikv
+    install -D "$earlier/target/debug/minikv" "$earlier/$commit/minikv"
     rm -r "$checkout"
   done
   rm -rf "$earlier/target"
@@ -75,7 +77,7 @@ step_checked_simulations() {
 }
 
 # In its own directory, so that the other steps never run a simulator with planted bugs.
-step planted-bugs background - simulator
+step planted-bugs background 16 simulator
 step_planted_bugs() {
   CARGO_TARGET_DIR+=/planted
   cargo clippy -p minikv-tests --bins --features planted --locked --quiet -- -D warnings
@@ -267,7 +269,7 @@ step_chart_scaling() {
 step minio-setups foreground - release
 step_minio_setups() { compat-tests/containers/run.sh --minio-setups --must "$minikv"; }
 
-step more-tools foreground - release
+step more-tools foreground 10 release
 step_more_tools() { bash compat-tests/install.sh --full; }
 
 step openapi foreground 4 more-tools
@@ -338,13 +340,13 @@ step_drive_upgrades() {
   with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv" --only direct_writes --packing "$earlier/fe3897d/minikv"
 }
 
-step rolling-upgrades foreground - release earlier-releases
+step rolling-upgrades foreground 8 release earlier-releases
 step_rolling_upgrades() {
   with_clients python -m accidents.upgrade "$earlier/c91887e/minikv" "$minikv" --predates-standbys
   with_clients python -m accidents.upgrade "$earlier/7d2d317/minikv" "$minikv"
 }
 
-step backups-across-releases foreground - release earlier-releases
+step backups-across-releases foreground 1 release earlier-releases
 step_backups_across_releases() {
   with_clients python compat-tests/storage/snapshots_in_backups.py "$minikv" "$earlier/c91887e/minikv"
   tests/released/encrypted-backup.sh "$minikv" "$earlier/7d2d317/minikv"

@@ -115,7 +115,7 @@ step_host_system() {
 step book foreground 1
 step_book() { docs/book.sh; }
 
-step released-data foreground 2 release
+step released-data foreground 3 release
 step_released_data() {
   with_clients tests/released/check.sh "$minikv"
   with_clients tests/released/backups.sh "$minikv"
