@@ -121,7 +121,7 @@ step_kills() {
   MINIKV_KILL_ROUNDS=100 MINIKV_KILL_POINTS=20 MINIKV_COMPACTION=full process_tests --include-ignored --test-threads 2 kill:: compaction::
 }
 
-step full-disks foreground - release
+step full-disks foreground 7 release
 step_full_disks() {
   MINIKV_BINARY=$minikv tests/disk_full.sh 2G large
   MINIKV_BINARY=$minikv tests/disk_full.sh 256M small
@@ -253,7 +253,7 @@ step_kubernetes() {
   compat-tests/helm/kubernetes.sh --must "$minikv"
 }
 
-step chart-scaling foreground - release earlier-releases
+step chart-scaling foreground 6 release earlier-releases
 step_chart_scaling() {
   local tools=$cache/control-plane work
   apt_install iptables
@@ -334,7 +334,7 @@ step authorization-cost foreground - simulator
 step_authorization_cost() { bench/regress.sh --users "$release/minikv"; }
 
 # Every pair of drives, and upgrades to drives and to direct writes.
-step drive-upgrades foreground - release earlier-releases
+step drive-upgrades foreground 7 release earlier-releases
 step_drive_upgrades() {
   with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv" --every-pair --earlier "$earlier/447e5fb/minikv"
   with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv" --only direct_writes --packing "$earlier/fe3897d/minikv"

@@ -86,8 +86,8 @@ class Pod(threading.Thread):
         """Writes the script that runs a command in this pod."""
         shell(f"""ip netns add {self.link}; ip link add {self.link} up master pods type veth peer name eth0 netns {self.link}
             printf 'link set lo up\nlink set eth0 up\naddr add {self.address}/16 dev eth0\nroute add default via {HOST}\n' | ip -n {self.link} -b -
-            mkdir -p {self.root}; cd {self.root}; mkdir -p usr/bin etc dev; touch usr/bin/minikv etc/hosts dev/null dev/urandom""")
-        binds = {path: path for path in ("/lib", "/lib64", "/proc", "/dev/null", "/dev/urandom", "/etc/hosts") if Path(path).exists()}
+            mkdir -p {self.root}; cd {self.root}; mkdir -p usr/bin etc dev; touch usr/bin/minikv etc/hosts dev/null dev/random dev/urandom""")
+        binds = {path: path for path in ("/lib", "/lib64", "/proc", "/dev/null", "/dev/random", "/dev/urandom", "/etc/hosts") if Path(path).exists()}
         binds["/usr/bin/minikv"] = self.binary
         volumes = {volume["name"]: volume for volume in self.spec.get("volumes", [])}
         for mount in self.container.get("volumeMounts", []):
