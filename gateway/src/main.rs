@@ -11,10 +11,11 @@ const _: () = assert!(
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[expect(unsafe_code, reason = "the `mimalloc` crate has no call for options")]
-// SAFETY: this is the declaration in mimalloc.h. The function checks its arguments, and stores a number.
+#[expect(unsafe_code, reason = "the `mimalloc` crate has no call for these")]
+// SAFETY: these are the declarations in mimalloc.h. The functions accept any arguments, on any thread.
 unsafe extern "C" {
     safe fn mi_option_set_default(option: c_int, value: c_long);
+    safe fn mi_collect(force: bool);
 }
 
 /// mimalloc keeps freed pages for a second by default, which can double the memory under load.
@@ -22,6 +23,8 @@ fn return_freed_memory_sooner() {
     const MI_OPTION_PURGE_DELAY: c_int = 15;
     const MILLISECONDS: c_long = 10;
     mi_option_set_default(MI_OPTION_PURGE_DELAY, MILLISECONDS);
+    // Otherwise the pending purge keeps the old delay, during which a replay can exhaust the memory.
+    mi_collect(true);
 }
 
 /// A statically linked glibc crashes in NSS modules such as `myhostname` and `systemd`, so it must use

@@ -1,10 +1,11 @@
 //! `minikv server`: starts a server. Every top-level setting of the config file is also a flag.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::builder::{NonEmptyStringValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use minikv_base::env::host;
+use minikv_base::env::{host, memory};
 use minikv_config::settings::{Setting, settings};
 use minikv_config::sources::ConfigArguments;
 use minikv_config::{Environment, SettingOrigin, load, minio};
@@ -270,13 +271,17 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(host::cores());
     }
+    if memory::is_small() {
+        // The allocator keeps the pages of an idle thread, even after other threads have freed them.
+        builder.thread_keep_alive(Duration::from_millis(100));
+    }
     let runtime = builder
         .enable_all()
         .build()
         .map_err(|cause| Failure::io("cannot start", &cause))?;
     let served = runtime.block_on(serve::run(loaded, ready, Box::new(read)));
     // A stalled disk must not keep the process from exiting.
-    runtime.shutdown_timeout(std::time::Duration::from_secs(2));
+    runtime.shutdown_timeout(Duration::from_secs(2));
     served.map_err(|error| {
         let exit = match &error {
             serve::ServeError::Config(_) | serve::ServeError::Tls(_) => Exit::Config,
