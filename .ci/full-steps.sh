@@ -35,7 +35,7 @@ step_slow_unit_tests() {
   MINIKV_MODEL_THOROUGH=1 unit_tests --include-ignored txn::model
 }
 
-step crashes background - simulator
+step crashes background 100 simulator
 step_crashes() {
   "$release/crash-states" --full --threads "$(nproc)"
   "$release/crash-cycles" --seeds 200
@@ -143,7 +143,7 @@ step_accidents_sites() { accident_tests --full --jobs 3 cluster_growth: standby:
 step accidents-summary foreground 20 simulator
 step_accidents_summary() { accident_tests --full --jobs 2 usable_capacity: summary:; }
 
-step accidents-overload foreground - simulator
+step accidents-overload foreground 7 simulator
 step_accidents_overload() { accident_tests --full tenant_rates: overload:; }
 
 step accidents-limits foreground - simulator
@@ -154,7 +154,7 @@ step_accidents_limits() {
   bench/run.sh overload "$release/minikv" --only gateway --memory 256 --drives 2
 }
 
-step accidents-costs foreground - simulator
+step accidents-costs foreground 20 simulator
 step_accidents_costs() { accident_tests --full --jobs 1 cost_of_scans: cost_of_large_tables: bounded_pages: disk_sleep: delivery_queues: backups:; }
 
 step distance foreground - release
