@@ -146,7 +146,7 @@ step_accidents_summary() { accident_tests --full --jobs 2 usable_capacity: summa
 step accidents-overload foreground 7 simulator
 step_accidents_overload() { accident_tests --full tenant_rates: overload:; }
 
-step accidents-limits foreground - simulator
+step accidents-limits foreground 14 simulator
 step_accidents_limits() {
   accident_tests --full --jobs 2 memory_and_file_limits:
   bench/run.sh overload "$release/minikv" --only node --memory 128
