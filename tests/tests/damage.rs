@@ -61,8 +61,12 @@ fn each(spots: Vec<Spot>, check: impl Fn(&Spot, &DamageOutcome)) -> usize {
 /// All reads and writes succeed. `status` reports the damage with this text, or not at all if the
 /// bytes are no longer read. At least one spot is reported.
 fn harmless(kind: SpotKind, words: &str) {
+    harmless_at(spots(kind), words);
+}
+
+fn harmless_at(spots: Vec<Spot>, words: &str) {
     let found = std::cell::Cell::new(0);
-    each(spots(kind), |spot, outcome| {
+    each(spots, |spot, outcome| {
         assert!(outcome.serves_everything(), "{spot:?}: {outcome:?}");
         for line in &outcome.damage {
             assert!(line.ends_with(words), "{spot:?}: {line}");
@@ -150,6 +154,17 @@ fn segment_header_is_read_from_its_second_copy_and_repaired() {
 #[ignore = "slow"]
 fn damaged_batch_header_hides_no_record() {
     harmless(SpotKind::BatchHeader, ": a batch header");
+}
+
+/// No later batch in the segment shows that the seal had no records.
+#[test]
+#[ignore = "slow"]
+fn damaged_seal_hides_no_record() {
+    const FLAGS: usize = 6;
+    const SEALED: u8 = 1;
+    let (disk, mut seals) = (worn().0, spots(SpotKind::BatchHeader));
+    seals.retain(|spot| disk.contents(&spot.path).unwrap()[spot.at as usize + FLAGS] & SEALED != 0);
+    harmless_at(seals, ": a batch header");
 }
 
 #[test]

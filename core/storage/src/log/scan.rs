@@ -243,8 +243,14 @@ impl<'a> Scan<'a> {
             };
             if let Some((from, to)) = gap.take() {
                 // A later segment is in use, so the previous one was fully written and its
-                // unreadable remainder is damage.
-                self.hold(ScanEvent::Unknown { from, to })?;
+                // unreadable remainder is damage. If only one batch is missing, it is the empty seal.
+                self.hold(match header.number - self.number {
+                    2 => ScanEvent::Harmless {
+                        at: from,
+                        what: "a batch header",
+                    },
+                    _ => ScanEvent::Unknown { from, to },
+                })?;
             }
             if header.position != here {
                 self.resync(window, here, header)?;
