@@ -20,7 +20,7 @@ step_earlier_releases() {
   rm -rf "$earlier/target"
 }
 
-step slow-simulations background - simulator
+step slow-simulations background 12 simulator
 step_slow_simulations() { MINIKV_FLIPS=40 MINIKV_MEMBER_SEEDS=20 MINIKV_SCALE_NODES=100 simulation_tests --include-ignored --skip drives::; }
 
 step drive-faults background - simulator
@@ -99,7 +99,7 @@ step portable-io foreground -
 step_portable_io() { .ci/platforms fallback; }
 
 # Links a packaged build of the version that Cargo.lock names.
-step rocksdb foreground -
+step rocksdb foreground 10
 step_rocksdb() {
   local version library
   version=$(sed -n '/^name = "librocksdb-sys"/ { n; s/.*+\(.*\)"/\1/p }' Cargo.lock)
