@@ -41,7 +41,8 @@ fn job_is_reported_during_a_long_outage_but_not_during_leader_changes() {
         }
         clock::sleep(Duration::from_secs(20)).await;
         assert_eq!(failing_jobs(nodes.node(3)).await, [""; 0]);
-        clock::sleep(Duration::from_secs(30)).await;
+        // Each attempt takes 14 seconds to time out, and the errors must span 30 seconds.
+        clock::sleep(Duration::from_secs(45)).await;
         assert_eq!(failing_jobs(nodes.node(3)).await, ["lifecycle"]);
         assert_eq!(failing_jobs(nodes.node(1)).await, [""; 0]);
         nodes.net.clear_cuts();
