@@ -23,7 +23,7 @@ step_earlier_releases() {
 step slow-simulations background 12 simulator
 step_slow_simulations() { MINIKV_FLIPS=40 MINIKV_MEMBER_SEEDS=20 MINIKV_SCALE_NODES=100 simulation_tests --include-ignored --skip drives::; }
 
-step drive-faults background - simulator
+step drive-faults background 25 simulator
 step_drive_faults() {
   MINIKV_PACK_CRASHES=all MINIKV_SNAPSHOT_SEEDS=200 MINIKV_DRIVE_SEEDS=1..3001 MINIKV_UNEQUAL_SEEDS=0..300 simulation_tests --include-ignored drives::
 }
