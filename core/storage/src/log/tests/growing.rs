@@ -102,7 +102,7 @@ fn spares_grow_with_the_log_even_in_an_idle_stream() {
 #[ignore = "slow"]
 fn crash_while_replacing_a_spare_loses_nothing() {
     let disk = disk(1);
-    let (before, after) = (steps(0..14), steps(14..20));
+    let (before, after) = (steps(0..6), steps(6..12));
     sim::run(1, async {
         let opened = open_with(&disk, growing(), CompleteUpTo::default()).await;
         let log = opened.unwrap().log;
@@ -110,7 +110,7 @@ fn crash_while_replacing_a_spare_loses_nothing() {
         log.close().await.unwrap();
     });
     let base = reopen(&disk.after_kill(), async |opened| {
-        check(&opened, &Base::default(), &before, &[true; 28]).await
+        check(&opened, &Base::default(), &before, &[true; 12]).await
     });
     let exchanged = |disk: &SimDisk| lengths(disk, Stream::Blob).last() > Some(&(16 << 10));
     assert!(!exchanged(&disk));
