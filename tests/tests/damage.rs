@@ -156,7 +156,7 @@ fn damaged_batch_header_hides_no_record() {
     harmless(SpotKind::BatchHeader, ": a batch header");
 }
 
-/// No later batch in the segment shows that the seal had no records.
+/// A seal is the last batch of its segment, so recovery cannot measure it against the next one.
 #[test]
 #[ignore = "slow"]
 fn damaged_seal_hides_no_record() {
