@@ -99,7 +99,7 @@ step portable-io foreground -
 step_portable_io() { .ci/platforms fallback; }
 
 # Links a packaged build of the version that Cargo.lock names.
-step rocksdb foreground 10
+step rocksdb foreground -
 step_rocksdb() {
   local version library
   version=$(sed -n '/^name = "librocksdb-sys"/ { n; s/.*+\(.*\)"/\1/p }' Cargo.lock)
