@@ -23,7 +23,7 @@ apt_install() {
 }
 with_clients() { PATH=$clients/venv/bin:$clients/bin:$clients/minio/bin:$PATH "$@"; }
 client_tests() { MINIKV_BIN=$minikv bash compat-tests/run.sh "$@"; }
-unit_tests() { cargo test --workspace --locked --lib -- "$@"; }
+unit_tests() { cargo test --workspace --locked --no-fail-fast --lib -- "$@"; }
 process_tests() { MINIKV_BINARY=$minikv cargo test --workspace --locked --test integration -- "$@"; }
 simulation_tests() { cargo test "${release_packages[@]}" --test simulation -- --test-threads "$(nproc)" "$@"; }
 simulate() { "$release/simulate" --jobs "$(nproc)" "$@"; }
