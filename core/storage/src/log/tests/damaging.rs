@@ -458,6 +458,25 @@ fn unidentified_damage_affects_every_group_until_a_standing_record() {
     }
 }
 
+#[test]
+fn damaged_seal_is_harmless_only_if_the_batch_before_it_is_readable() {
+    for (batches, scope) in [(1, DamageScope::Nobody), (2, DamageScope::AllGroups)] {
+        let disk = full_log(true);
+        let mut spots = layout(&disk, Stream::Meta);
+        spots.retain(|spot| spot.position.segment() == 1);
+        let mut headers = spots
+            .iter()
+            .filter(|spot| spot.what == ByteRangeKind::BatchHeader);
+        let from = headers.nth_back(batches - 1).unwrap().bytes.start;
+        for spot in spots.iter().filter(|spot| spot.bytes.start >= from) {
+            disk.flip_bit(&spot.path, spot.bytes.start, 0).unwrap();
+        }
+        let damage = look(&disk).damage;
+        let scopes: Vec<_> = damage.iter().map(|damage| &damage.scope).collect();
+        assert_eq!(scopes.first(), Some(&&scope), "{damage:?}");
+    }
+}
+
 /// The unsynced batch after the last acknowledged one is not damage, however much of it survives.
 #[test]
 fn torn_tail_is_truncated_and_not_reported_as_damage() {
