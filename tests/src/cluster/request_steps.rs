@@ -78,6 +78,8 @@ pub enum Hold {
     Replies(u64),
     /// Frames sent to this node, and its own requests for frames.
     Frames(u64),
+    /// This group's appends without entries, from which its followers learn of a commit.
+    Commits(u16),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -220,6 +222,9 @@ impl StepTracker {
         }
         let group = ask.group;
         match ask.what? {
+            ask::What::Append(append) if append.entries.is_empty() => {
+                self.keeps(Hold::Commits(u16::try_from(group).ok()?))
+            }
             ask::What::Append(append) => {
                 let mut steps = Vec::new();
                 for entry in append.entries {

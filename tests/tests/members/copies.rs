@@ -7,7 +7,7 @@ use minikv_core::env::sim::{Fault, OpKind, Sim};
 use minikv_core::kv::{Conditions, VersionSelector};
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::request_steps::{Hold, RequestSteps};
-use minikv_tests::cluster::three_nodes::{LARGE, ThreeNodes};
+use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
 use minikv_tests::on_disk::{Record, SpotKind, spots};
 
 const SETTLED: Duration = Duration::from_secs(60);
@@ -78,6 +78,20 @@ fn repaired_copy_has_the_original_bytes() {
         clock::sleep(Duration::from_secs(3)).await;
         assert_eq!(world.damaged(2).await, [""; 0]);
         assert!(world.get(2, "key").await == content(LARGE));
+    });
+}
+
+#[test]
+fn small_object_is_fetched_from_followers_that_have_not_applied_it() {
+    Sim::new(1).run(async {
+        let world = ThreeNodes::start(1).await;
+        let (key, (leader, _)) = (world.key_in(1, "key"), world.roles(1));
+        let steps = watch(&world);
+        let hold = steps.hold(Hold::Commits(1));
+        world.put(leader, &key, SMALL).await;
+        assert!(world.damage(leader, SMALL) > 0);
+        assert!(world.get(leader, &key).await == content(SMALL));
+        assert!(steps.kept(hold) > 0);
     });
 }
 

@@ -19,7 +19,7 @@ use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row;
 use minikv_state::entry::crc64;
 use minikv_state::read;
-use minikv_storage::log::LogItem;
+use minikv_storage::log::{EntryPart, LogItem};
 
 use super::receive::{name_of, named};
 use crate::group::Group;
@@ -197,11 +197,35 @@ pub async fn payload_for_peer(
         return Ok(peer::Fetched::default());
     };
     let (store, item) = (&group.replica.store, LogItem::Payload(payload));
+    if let Some(whole) = unapplied_payload(group, payload).await {
+        let (start, end) = (
+            piece.offset as usize,
+            piece.offset as usize + piece.len as usize,
+        );
+        if asked.whole {
+            return answer(group, item, Ok(whole));
+        } else if end <= whole.len() {
+            return answer(group, item, Ok(whole.slice(start..end)));
+        }
+    }
     if asked.whole {
         return answer(group, item, store.read_item(item).await);
     }
     let read = store.read_inline(payload, piece.offset, piece.len, piece.crc64);
     answer(group, item, read.await)
+}
+
+/// A payload is in the location index only after its entry is applied. Until then, a follower reads
+/// it from the entry. An unreadable entry counts as missing.
+async fn unapplied_payload(group: &Group, payload: PayloadId) -> Option<Bytes> {
+    if payload.index <= group.replica.applied() {
+        return None;
+    }
+    let (log, index) = (&group.replica.store.log, payload.index);
+    let range = index..index.checked_add(1)?;
+    let read = log.entries(payload.group, range, 1, EntryPart::Whole).await;
+    let entry = read.ok()?.pop()?;
+    ((entry.id.term, entry.id.index) == (payload.term, index)).then(|| entry.payload())
 }
 
 /// Builds the response to a peer: the data, or no data if it is missing or corrupt on this node. An
