@@ -3,6 +3,7 @@
 //! They are computed only when a policy has such a condition, since most requests never need them.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 
 use super::caller::{Caller, SignatureInfo};
 use super::canonical;
@@ -183,6 +184,10 @@ impl ConditionValues for CallFacts<'_> {
         self.caller.has_ended_upload() && is_of_upload(key)
     }
 
+    fn source_address(&self) -> Option<IpAddr> {
+        self.caller.request().address
+    }
+
     fn minio_action(&self) -> Option<MinioAction> {
         self.caller.minio_action
     }
@@ -207,7 +212,7 @@ impl ConditionValues for CallFacts<'_> {
             "aws:referer" => self.header("referer").and_then(one),
             "aws:useragent" => self.header("user-agent").and_then(one),
             "aws:securetransport" => one(if request.tls { "true" } else { "false" }),
-            "aws:sourceip" => one(request.address?.to_string()),
+            "aws:sourceip" => one(self.source_address()?.to_string()),
             "aws:resourceaccount" | "s3:resourceaccount" => one(self.account),
             "s3:requestobjecttagkeys" | "aws:tagkeys" => {
                 let names = self.new_tags().into_iter().map(|(name, _)| name.into());

@@ -292,6 +292,12 @@ impl Condition {
         if request.is_unknown(&self.key) {
             return effect == Effect::Allow;
         }
+        if let Values::Networks(all) = &self.values
+            && self.key == "aws:sourceip"
+            && let Some(address) = request.facts.source_address()
+        {
+            return all.iter().any(|one| one.contains(address)) != self.operator.is_negated;
+        }
         let found = request.values(&self.key);
         let kind = NameKind::of_key(&self.key, request);
         // Every LDAP user has a login, but an imported user's may be unknown until it signs in.

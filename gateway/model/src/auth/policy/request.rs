@@ -1,6 +1,7 @@
 //! The input to policy evaluation.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 
 use super::{Dialect, MinioAction, Policy, PolicyVerdict, minio_values};
 use crate::auth::action::Action;
@@ -51,6 +52,12 @@ pub trait ConditionValues {
     /// object.
     fn is_unknown(&self, _key: &str) -> bool {
         false
+    }
+
+    /// The value of `aws:sourceip`, so that a condition need not format and parse it.
+    #[doc(hidden)]
+    fn source_address(&self) -> Option<IpAddr> {
+        None
     }
 
     /// The action that MinIO has for this operation, if AWS has none of its own.

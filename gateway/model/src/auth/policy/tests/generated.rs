@@ -290,6 +290,13 @@ impl ConditionValues for ReferenceRequest {
         let values = self.context.get(key)?;
         Some(values.iter().map(|value| value.as_str().into()).collect())
     }
+
+    fn source_address(&self) -> Option<std::net::IpAddr> {
+        match self.context.get("aws:sourceip")?.as_slice() {
+            [address] => address.parse().ok(),
+            _ => None,
+        }
+    }
 }
 
 /// Set `MINIKV_POLICY_CASES=5000000` for more cases, or `MINIKV_POLICY_SEED` for different ones.
