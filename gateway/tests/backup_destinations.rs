@@ -56,8 +56,8 @@ fn succeeds(command: Command) -> String {
 }
 
 impl Store {
-    fn start_in(home: TempDir) -> Store {
-        let server = Server::start(home.path(), &[]);
+    fn start_in(home: TempDir, flags: &[&str]) -> Store {
+        let server = Server::start(home.path(), flags);
         let key = Key::of_root(home.path());
         Store {
             server,
@@ -68,7 +68,7 @@ impl Store {
     }
 
     fn start() -> Store {
-        Store::start_in(tempfile::tempdir().unwrap())
+        Store::start_in(tempfile::tempdir().unwrap(), &[])
     }
 
     fn dir(&self) -> &Path {
@@ -125,7 +125,7 @@ impl Store {
     fn restored_through(&self, url: &str) -> Store {
         let home = tempfile::tempdir().unwrap();
         succeeds(self.as_vault(url, home.path(), RESTORE));
-        Store::start_in(home)
+        Store::start_in(home, &[])
     }
 }
 
@@ -211,7 +211,9 @@ struct FaultyBackups {
 
 impl FaultyBackups {
     fn start(password: Option<&'static str>) -> FaultyBackups {
-        let (store, mut vault) = (Store::start(), Store::start());
+        // The audit records of each round would add files to all later backups.
+        let store = Store::start_in(tempfile::tempdir().unwrap(), &["--audit=false"]);
+        let mut vault = Store::start();
         vault.password = password;
         vault.set_versioning("Enabled");
         store.put("demo/stays", &value(0, 1 << 20));
@@ -331,6 +333,7 @@ fn check_all_faults(password: Option<&'static str>) {
         let mut offset = 0;
         while backups.round(fault, offset).1 {
             offset += 1;
+            assert!(offset < 200, "each round needs more requests than the last");
         }
         assert!(offset > 0, "{fault:?} was never injected");
         backups.assert_last_change_restores();
