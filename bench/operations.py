@@ -29,6 +29,10 @@ WHOLE_STORE = {
     "auditVerify": "checks every record",
     "usageHistory": "adds up all tenants",
     "metering": "adds up all tenants",
+    "summary": "checks every target, site and pack",
+    "drives": "surveys every pack",
+    "erasure": "surveys every pack",
+    "purgeDrives": "starts a check of every file on the drives",
     "minio:Info": "counts all buckets",
 }
 

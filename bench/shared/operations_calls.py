@@ -394,7 +394,7 @@ def drive_upkeep(call: Store) -> None:
     for name, url in {"flushDrives": "flush", "purgeDrives": "purge", "setSnapshots": "snapshots?interval_seconds=3600"}.items():
         call(name, f"POST drives/{url}")
         # Keeps its background work out of the next call.
-        time.sleep(0.2)
+        call.wait_for_background_work()
 
 
 @scenario

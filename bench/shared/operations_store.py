@@ -137,6 +137,8 @@ class Store:
         for connection in self.connections.values():
             connection.close()
             connection.connect()
+        # Otherwise the next call would be charged for accepting them.
+        self.cpu_when_idle()
 
     def cpu_when_idle(self) -> float:
         """Waits briefly for the background work that a call has started."""
@@ -147,6 +149,14 @@ class Store:
             if now == before:
                 break
         return now
+
+    def wait_for_background_work(self) -> None:
+        """Waits until the server uses under 1% of a core, but at most ten seconds."""
+        for _ in range(50):
+            before = cpu_ms(self.node)
+            time.sleep(0.2)
+            if cpu_ms(self.node) - before < 2:
+                return
 
     def __call__(self, name: str, request: str, body: Body = b"", status: int = 200, user: tuple[str, str] = ROOT, **headers: str) -> Response:
         """Measures `METHOD URL`, unless the name is empty. A relative URL is one of the admin API.
