@@ -29,7 +29,7 @@ fn answer<T: Debug>(result: io::Result<T>) -> String {
 struct Side {
     disk: Arc<dyn Disk>,
     root: PathBuf,
-    open: BTreeMap<usize, Arc<dyn File>>,
+    open: BTreeMap<usize, (Arc<dyn File>, Open)>,
 }
 
 impl Side {
@@ -60,7 +60,8 @@ impl Side {
                         .map(|_| ())
                         .map_err(|error| error.kind().into()),
                 );
-                self.open.extend(opened.ok().map(|file| (slot, file)));
+                self.open
+                    .extend(opened.ok().map(|file| (slot, (file, how))));
                 shown
             }
             4 => answer(self.disk.create_dir_all(&one)),
@@ -74,7 +75,7 @@ impl Side {
                     .collect::<Vec<_>>()
             })),
             other => {
-                let Some(file) = self.open.get(&slot) else {
+                let Some((file, how)) = self.open.get(&slot) else {
                     return "nothing open".to_owned();
                 };
                 match other {
@@ -82,6 +83,10 @@ impl Side {
                         file.write_at(&[bytes.slice(..bytes.len() / 2), bytes], at),
                     )),
                     11 => answer(block_on(file.sync_data())),
+                    // Without `fallocate`, a read-only file rejects only an allocation that extends it.
+                    12 if matches!(how, Open::Read) => {
+                        answer(file.allocate(file.len().unwrap() + 1))
+                    }
                     12 => answer(file.allocate(at + 1)),
                     13 => answer(file.set_len(at)),
                     14 => answer(file.len()),
