@@ -29,7 +29,7 @@ step_drive_faults() {
 }
 
 # Unoptimized, because optimizing these test programs takes longer than running them.
-step slow-unit-tests background - test-build
+step slow-unit-tests background 14 test-build
 step_slow_unit_tests() {
   unit_tests --ignored --test-threads "$(nproc)" --skip txn::model
   MINIKV_MODEL_THOROUGH=1 unit_tests --include-ignored txn::model
@@ -41,26 +41,33 @@ step_crashes() {
   "$release/crash-cycles" --seeds 200
 }
 
+# Each commit has a sample of its own.
+step three-step-crashes background - simulator
+step_three_step_crashes() { "$release/crash-states" --steps 3 --minutes 3 --seed "$(git rev-list --count HEAD)"; }
+
+step slow-links background - simulator
+step_slow_links() { MINIKV_LINK_SEEDS=3..13 simulation_tests --include-ignored slow_links::; }
+
 # Each commit has 2,000 seeds of its own.
 new_seeds() { # FIRST LAST [FLAG...]
   local commits
   commits=$(git rev-list --count HEAD)
   simulate --from $((commits * 10000 + $1)) --seeds $(($2 - $1 + 1)) "${@:3}"
 }
-step seeds-1 background - simulator
+step seeds-1 background 33 simulator
 step_seeds_1() { new_seeds 1 500; }
 step seeds-2 background - simulator
 step_seeds_2() { new_seeds 501 1000; }
 step seeds-3 background - simulator
 step_seeds_3() { new_seeds 1001 1500; }
-step seeds-five-nodes background - simulator
+step seeds-five-nodes background 18 simulator
 step_seeds_five_nodes() { new_seeds 1501 1700 --nodes 5; }
 step seeds-drives-cluster background 20 simulator
 step_seeds_drives_cluster() { new_seeds 1701 1800 --drives 2; }
 step seeds-drives-one-node background 30 simulator
 step_seeds_drives_one_node() { new_seeds 1801 2000 --nodes 1 --drives 6; }
 
-step fuzz-build background -
+step fuzz-build background 20
 step_fuzz_build() { fuzz/run.sh --build; }
 fuzz_third() { fuzz/run.sh --list | split --number "r/$1/3" | xargs fuzz/run.sh; }
 step fuzz-1 background - fuzz-build
@@ -93,7 +100,7 @@ step fresh-clone foreground -
 step_fresh_clone() { tests/fresh_clone.sh; }
 
 # These builds lock the target directory, so they would block the foreground steps from the background.
-step interleavings foreground -
+step interleavings foreground 4
 step_interleavings() { cargo test -p minikv-storage -p minikv-cluster --locked --features interleave --lib interleaved; }
 step portable-io foreground -
 step_portable_io() { .ci/platforms fallback; }
@@ -113,7 +120,7 @@ step_rocksdb() {
 step checked-processes foreground -
 step_checked_processes() { cargo test --workspace --locked --test integration -- --ignored --test-threads 2; }
 
-step backup-faults foreground - release
+step backup-faults foreground 18 release
 step_backup_faults() { MINIKV_BACKUP_FAULTS=all process_tests --ignored --test-threads 2 backup_destinations::after_any_fault; }
 
 step kills foreground - release
@@ -175,10 +182,13 @@ step_soak_one_node() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nod
 step soak-five-nodes foreground - release
 step_soak_five_nodes() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nodes 5; }
 
-step five-nodes foreground - release
+step five-nodes foreground 45 release
 step_five_nodes() { tests/five_nodes.sh "$minikv"; }
-step five-nodes-clients foreground - release
+step five-nodes-clients foreground 4 release
 step_five_nodes_clients() { client_tests --five-nodes; }
+
+step cluster-clients foreground - release
+step_cluster_clients() { client_tests --cluster; }
 
 step cluster-faults foreground - release
 step_cluster_faults() { MINIKV_CLUSTER_KILLS=50 MINIKV_CLUSTER_FAULTS=full process_tests --include-ignored --test-threads 2 cluster::; }
