@@ -4,7 +4,7 @@
 #   compat-tests/run.sh [CLIENT...]   the given clients, or the default set: aws CLI, boto3, rclone, mc, gRPC
 #   compat-tests/run.sh --full        all clients; one that is not installed counts as a failure;
 #                                     writes the summary to docs/reference/compat.md and each result to compat-tests/results.tsv
-#   compat-tests/run.sh --cluster [CLIENT...]   the default set over http, with three nodes. The clients use one node; the other two are
+#   compat-tests/run.sh --cluster [CLIENT...]   the default S3 clients over http, with three nodes. They use one node; the other two are
 #                                     continuously killed and restarted in turn
 #   compat-tests/run.sh --five-nodes [CLIENT...]   the default set over http, through a gateway in front of five nodes with three replicas,
 #                                     so that no process hosts every group. Also fails if a background job does
@@ -36,7 +36,9 @@ case ${1:-} in
 esac
 clients=("$@")
 if [ ${#clients[@]} -eq 0 ]; then
-  clients=(aws-cli boto3 rclone mc grpcio)
+  clients=(aws-cli boto3 rclone mc)
+  # It finishes before the first node is killed.
+  [ $cluster = yes ] || clients+=(grpcio)
   [ $full = no ] || clients+=(aws-cli-v2 s3cmd minio-py s5cmd aws-sdk-java aws-sdk-js aws-sdk-js-v2 minio-js aws-sdk-rust object_store opendal restic)
   [ $full = no ] || clients+=(django-storages chdb tensorstore tus docker-registry aptly from-minio to-minio) # applications, migration, and replication
 fi
