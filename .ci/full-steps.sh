@@ -41,11 +41,10 @@ step_crashes() {
   "$release/crash-cycles" --seeds 200
 }
 
-# Each commit has a sample of its own.
-step three-step-crashes background - simulator
-step_three_step_crashes() { "$release/crash-states" --steps 3 --minutes 3 --seed "$(git rev-list --count HEAD)"; }
+step three-step-crashes background 3 simulator
+step_three_step_crashes() { "$release/crash-states" --steps 3; }
 
-step slow-links background - simulator
+step slow-links background 3 simulator
 step_slow_links() { MINIKV_LINK_SEEDS=3..13 simulation_tests --include-ignored slow_links::; }
 
 # Each commit has 2,000 seeds of its own.
@@ -102,7 +101,7 @@ step_fresh_clone() { tests/fresh_clone.sh; }
 # These builds lock the target directory, so they would block the foreground steps from the background.
 step interleavings foreground 4
 step_interleavings() { cargo test -p minikv-storage -p minikv-cluster --locked --features interleave --lib interleaved; }
-step portable-io foreground -
+step portable-io foreground 7
 step_portable_io() { .ci/platforms fallback; }
 
 # Links a packaged build of the version that Cargo.lock names.
@@ -117,7 +116,7 @@ step_rocksdb() {
 }
 
 # The slow tests of processes again, with debug assertions and overflow checks.
-step checked-processes foreground -
+step checked-processes foreground 10
 step_checked_processes() { cargo test --workspace --locked --test integration -- --ignored --test-threads 2; }
 
 step backup-faults foreground 18 release
@@ -167,7 +166,7 @@ step_accidents_costs() { accident_tests --full --jobs 1 cost_of_scans: cost_of_l
 step distance foreground - release
 step_distance() { with_clients python -m distance.run "$minikv"; }
 
-step operation-costs foreground - simulator
+step operation-costs foreground 2 simulator
 step_operation_costs() { with_clients bench/run.sh operations "$release/minikv"; }
 
 step operator-properties foreground - simulator
@@ -187,7 +186,7 @@ step_five_nodes() { tests/five_nodes.sh "$minikv"; }
 step five-nodes-clients foreground 4 release
 step_five_nodes_clients() { client_tests --five-nodes; }
 
-step cluster-clients foreground - release
+step cluster-clients foreground 2 release
 step_cluster_clients() { client_tests --cluster; }
 
 step cluster-faults foreground - release
@@ -340,7 +339,7 @@ step_brokers() {
   compat-tests/brokers/run.sh "$minikv"
 }
 
-step authorization-cost foreground - simulator
+step authorization-cost foreground 1 simulator
 step_authorization_cost() { bench/regress.sh --users "$release/minikv"; }
 
 # Every pair of drives, and upgrades to drives and to direct writes.
