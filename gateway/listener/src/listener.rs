@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use minikv_base::env::{descriptors, memory};
+use minikv_base::env::descriptors;
 use minikv_config::Limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -203,7 +203,7 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
     // `tcp_mem`, and then all connections lose packets. Data in flight is not limited.
     #[cfg(target_os = "linux")]
     if let Err(cause) = socket2::SockRef::from(stream)
-        .set_tcp_notsent_lowat(memory::scaled(256 << 10).max(128 << 10) as u32)
+        .set_tcp_notsent_lowat(minikv_base::env::memory::scaled(256 << 10).max(128 << 10) as u32)
     {
         tracing::debug!(%cause, "cannot limit the unsent data of a connection");
     }
