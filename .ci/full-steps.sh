@@ -90,9 +90,9 @@ step_planted_bugs() {
   "$release/planted-bugs" --jobs "$(nproc)"
 }
 
-step macos background -
+step macos background 11
 step_macos() { .ci/platforms macos; }
-step arm background -
+step arm background 14
 step_arm() { .ci/platforms arm; }
 
 step fresh-clone foreground -
