@@ -55,7 +55,7 @@ new_seeds() { # FIRST LAST [FLAG...]
 }
 step seeds-1 background 33 simulator
 step_seeds_1() { new_seeds 1 500; }
-step seeds-2 background - simulator
+step seeds-2 background 35 simulator
 step_seeds_2() { new_seeds 501 1000; }
 step seeds-3 background - simulator
 step_seeds_3() { new_seeds 1001 1500; }
