@@ -57,7 +57,7 @@ step seeds-1 background 33 simulator
 step_seeds_1() { new_seeds 1 500; }
 step seeds-2 background 35 simulator
 step_seeds_2() { new_seeds 501 1000; }
-step seeds-3 background - simulator
+step seeds-3 background 35 simulator
 step_seeds_3() { new_seeds 1001 1500; }
 step seeds-five-nodes background 18 simulator
 step_seeds_five_nodes() { new_seeds 1501 1700 --nodes 5; }
