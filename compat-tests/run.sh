@@ -37,7 +37,7 @@ esac
 clients=("$@")
 if [ ${#clients[@]} -eq 0 ]; then
   clients=(aws-cli boto3 rclone mc)
-  # It finishes before the first node is killed.
+  # With --cluster, the gRPC client would finish before the first node is killed.
   [ $cluster = yes ] || clients+=(grpcio)
   [ $full = no ] || clients+=(aws-cli-v2 s3cmd minio-py s5cmd aws-sdk-java aws-sdk-js aws-sdk-js-v2 minio-js aws-sdk-rust object_store opendal restic)
   [ $full = no ] || clients+=(django-storages chdb tensorstore tus docker-registry aptly from-minio to-minio) # applications, migration, and replication
