@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minikv_core::env::clock;
 use minikv_core::env::sim::{Fault, OpKind, Sim};
-use minikv_core::kv::{Conditions, VersionSelector};
+use minikv_core::kv::{Conditions, KvError, VersionSelector};
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::request_steps::{Hold, RequestSteps};
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
@@ -81,17 +81,56 @@ fn repaired_copy_has_the_original_bytes() {
     });
 }
 
+/// A cluster and the key of a small object in group 1. The leader's copy is damaged, and the followers do not learn of the commit.
+async fn with_unapplied_object() -> (ThreeNodes, String) {
+    let world = ThreeNodes::start(1).await;
+    let (key, (leader, _)) = (world.key_in(1, "key"), world.roles(1));
+    // The first write also opens a session. Holding that commit would keep the next entry from a follower.
+    world.put(leader, &key, LARGE).await;
+    clock::sleep(Duration::from_secs(1)).await;
+    watch(&world).hold(Hold::Commits(1));
+    world.put(leader, &key, SMALL).await;
+    assert!(world.damage(leader, SMALL) > 0);
+    (world, key)
+}
+
+fn applied(world: &ThreeNodes, node: u64) -> u64 {
+    let replicas = world.node(node).replicas();
+    let replica = replicas.iter().find(|replica| replica.group.0 == 1);
+    replica.unwrap().applied
+}
+
 #[test]
 fn small_object_is_fetched_from_followers_that_have_not_applied_it() {
     Sim::new(1).run(async {
-        let world = ThreeNodes::start(1).await;
-        let (key, (leader, _)) = (world.key_in(1, "key"), world.roles(1));
-        let steps = watch(&world);
-        let hold = steps.hold(Hold::Commits(1));
-        world.put(leader, &key, SMALL).await;
-        assert!(world.damage(leader, SMALL) > 0);
+        let (world, key) = with_unapplied_object().await;
+        let (leader, followers) = world.roles(1);
         assert!(world.get(leader, &key).await == content(SMALL));
-        assert!(steps.kept(hold) > 0);
+        for follower in followers {
+            assert!(applied(&world, follower) < applied(&world, leader));
+        }
+    });
+}
+
+#[test]
+fn read_error_on_an_unapplied_entry_is_not_reported_as_damage() {
+    Sim::new(1).run(async {
+        let (world, key) = with_unapplied_object().await;
+        let (leader, followers) = world.roles(1);
+        // A restart empties the cache of entries.
+        for follower in followers {
+            world.nodes.crash(follower, None);
+            world.nodes.start(follower);
+            let is_running = || world.nodes.running(follower).is_some();
+            world.until("it has started", SETTLED, is_running).await;
+            let disk = world.nodes.disk(follower);
+            disk.fail_rate(OpKind::Read, 1_000_000, Fault::Eio);
+        }
+        let read = world.try_get(leader, &key).await.map(drop);
+        assert!(matches!(read, Err(KvError::Unavailable(_))), "{read:?}");
+        for follower in followers {
+            assert!(applied(&world, follower) < applied(&world, leader));
+        }
     });
 }
 

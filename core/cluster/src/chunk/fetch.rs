@@ -1,9 +1,9 @@
 //! Fetches data that this node lacks from other replicas.
 //!
 //! Always true:
-//! * the responding replica has read the data from its disk and verified it, and the requesting
-//!   node verifies it again;
-//! * a replica responds from its own disk only and never forwards a request, so requests cannot
+//! * the responding replica verifies what it reads from its disk, and the requesting node verifies
+//!   what it receives;
+//! * a replica responds from its own log only and never forwards a request, so requests cannot
 //!   loop;
 //! * a replica that has recently failed to respond is tried last. A dead replica costs a reader one
 //!   timeout, not one per frame or group.
@@ -19,7 +19,7 @@ use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row;
 use minikv_state::entry::crc64;
 use minikv_state::read;
-use minikv_storage::log::{EntryPart, LogItem};
+use minikv_storage::log::{EntryPart, LogError, LogItem};
 
 use super::receive::{name_of, named};
 use crate::group::Group;
@@ -197,7 +197,7 @@ pub async fn payload_for_peer(
         return Ok(peer::Fetched::default());
     };
     let (store, item) = (&group.replica.store, LogItem::Payload(payload));
-    if let Some(whole) = unapplied_payload(group, payload).await {
+    if let Some(whole) = unapplied_payload(group, payload).await? {
         let (start, end) = (
             piece.offset as usize,
             piece.offset as usize + piece.len as usize,
@@ -215,17 +215,21 @@ pub async fn payload_for_peer(
     answer(group, item, read.await)
 }
 
-/// A payload is in the location index only after its entry is applied. Until then, a follower reads
-/// it from the entry. An unreadable entry counts as missing.
-async fn unapplied_payload(group: &Group, payload: PayloadId) -> Option<Bytes> {
+/// A payload may not be in the location index until its entry is applied, so a follower reads it
+/// from the entry. Returns `None` if the entry is applied, missing or damaged.
+async fn unapplied_payload(group: &Group, payload: PayloadId) -> Result<Option<Bytes>, KvError> {
     if payload.index <= group.replica.applied() {
-        return None;
+        return Ok(None);
     }
     let (log, index) = (&group.replica.store.log, payload.index);
-    let range = index..index.checked_add(1)?;
-    let read = log.entries(payload.group, range, 1, EntryPart::Whole).await;
-    let entry = read.ok()?.pop()?;
-    ((entry.id.term, entry.id.index) == (payload.term, index)).then(|| entry.payload())
+    let range = index..index.saturating_add(1);
+    let entry = match log.entries(payload.group, range, 1, EntryPart::Whole).await {
+        Ok(mut entries) => entries.pop(),
+        Err(LogError::NoEntry { .. } | LogError::EntryDamaged { .. }) => None,
+        Err(error) => return Err(KvError::Unavailable(format!("{}: {error}", group.id))),
+    };
+    let entry = entry.filter(|entry| (entry.id.term, entry.id.index) == (payload.term, index));
+    Ok(entry.map(|entry| entry.payload()))
 }
 
 /// Builds the response to a peer: the data, or no data if it is missing or corrupt on this node. An
