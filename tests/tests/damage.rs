@@ -156,7 +156,7 @@ fn damaged_batch_header_hides_no_record() {
     harmless(SpotKind::BatchHeader, ": a batch header");
 }
 
-/// A seal is the last batch of its segment, so recovery cannot measure it against the next one.
+/// The seal is last in its segment, so only batch numbers show that it was empty.
 #[test]
 #[ignore = "slow"]
 fn damaged_seal_hides_no_record() {

@@ -75,7 +75,7 @@ impl Packer {
     /// than m do, too few are left to hold another run.
     async fn has_longer_file(&self, pack: &StoredPack) -> Result<Option<bool>, KvError> {
         let drives = self.node.drives();
-        // Not the drives' rows, which stay active when their node is removed.
+        // Use the topology, because a drive's row stays active after its node is removed.
         let topology = self.node.topology_of(&drives.map(), &NodeReports::new());
         let may_respond = |drive| {
             let info = topology.drives.get(&drive);
