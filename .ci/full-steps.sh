@@ -77,7 +77,7 @@ step fuzz-3 background - fuzz-build
 step_fuzz_3() { fuzz_third 3; }
 
 # The slow simulations again, with debug assertions and overflow checks.
-step checked-simulations background -
+step checked-simulations background 28
 step_checked_simulations() {
   CARGO_PROFILE_DEV_OPT_LEVEL=1 cargo test --target-dir "$CARGO_TARGET_DIR/checked" -p minikv-tests --locked --test simulation -- --ignored
 }
