@@ -114,7 +114,8 @@ def apply_load(nodes: list[Node], clients: list[Client], options: argparse.Names
             time.monotonic() - began,
             sum(client.operations for client in clients),
             sum(cpu_seconds(node.pid()) for node in nodes),
-            [memory_mib(node.pid()) for node in nodes],
+            # Without the pages of the executable, which the kernel may evict meanwhile.
+            [memory_mib(node.pid(), "RssAnon") for node in nodes],
             max(node.descriptors() for node in nodes),
             sum(node.segments() for node in nodes),
         )
