@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::builder::{NonEmptyStringValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use minikv_base::env::{host, memory};
+use minikv_base::env::host;
 use minikv_config::settings::{Setting, settings};
 use minikv_config::sources::ConfigArguments;
 use minikv_config::{Environment, SettingOrigin, load, minio};
@@ -271,10 +271,9 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(host::cores());
     }
-    if memory::is_small() {
-        // The allocator keeps the pages of an idle thread, even after other threads have freed them.
-        builder.thread_keep_alive(Duration::from_millis(100));
-    }
+    // The allocator keeps the pages of an idle thread, even after other threads have freed them.
+    // Blocking threads take turns, so with a longer timeout a light load keeps all of them alive.
+    builder.thread_keep_alive(Duration::from_millis(100));
     let runtime = builder
         .enable_all()
         .build()
