@@ -95,7 +95,7 @@ step_macos() { .ci/platforms macos; }
 step arm background 14
 step_arm() { .ci/platforms arm; }
 
-step fresh-clone foreground -
+step fresh-clone foreground 35
 step_fresh_clone() { tests/fresh_clone.sh; }
 
 # These builds lock the target directory, so they would block the foreground steps from the background.
