@@ -176,9 +176,9 @@ step_operator_one_node() { operator_test --nodes 1 --minutes 20; }
 step operator-five-nodes foreground - simulator
 step_operator_five_nodes() { operator_test --nodes 5 --minutes 20; }
 
-step soak-one-node foreground - release
+step soak-one-node foreground 26 release
 step_soak_one_node() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nodes 1; }
-step soak-five-nodes foreground - release
+step soak-five-nodes foreground 26 release
 step_soak_five_nodes() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nodes 5; }
 
 step five-nodes foreground 45 release
