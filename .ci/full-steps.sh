@@ -69,11 +69,11 @@ step_seeds_drives_one_node() { new_seeds 1801 2000 --nodes 1 --drives 6; }
 step fuzz-build background 20
 step_fuzz_build() { fuzz/run.sh --build; }
 fuzz_third() { fuzz/run.sh --list | split --number "r/$1/3" | xargs fuzz/run.sh; }
-step fuzz-1 background - fuzz-build
+step fuzz-1 background 77 fuzz-build
 step_fuzz_1() { fuzz_third 1; }
-step fuzz-2 background - fuzz-build
+step fuzz-2 background 77 fuzz-build
 step_fuzz_2() { fuzz_third 2; }
-step fuzz-3 background - fuzz-build
+step fuzz-3 background 72 fuzz-build
 step_fuzz_3() { fuzz_third 3; }
 
 # The slow simulations again, with debug assertions and overflow checks.
