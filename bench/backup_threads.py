@@ -53,10 +53,12 @@ def busiest(seconds: list[float], gb: float) -> str:
 def measure(line: list[str], server: Server) -> list[str]:
     variables = {"MINIKV_HTTP_ENDPOINT": f"http://127.0.0.1:{server.http_port}", "MINIKV_BACKUP_ACCESS_KEY": ACCESS, "MINIKV_BACKUP_SECRET_KEY": SECRET}
     threads: dict[int, float] = {}
+    server_threads: dict[int, float] = {}
     before, began, peak = thread_seconds(server.pid), time.monotonic(), 0.0
     with subprocess.Popen(line, env={**os.environ, **ENVIRONMENT, **variables}, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as command:
         while command.poll() is None:
             threads |= thread_seconds(command.pid)
+            server_threads |= thread_seconds(server.pid)
             # A process that has exited reports no memory.
             with suppress(StopIteration):
                 peak = memory_mib(command.pid, "VmHWM")
@@ -65,7 +67,7 @@ def measure(line: list[str], server: Server) -> list[str]:
     if command.returncode:
         raise BenchError(f"the backup failed: {errors}")
     elapsed, gb = time.monotonic() - began, json.loads(output)["bytes"] / 1e9
-    served = [seconds - before.get(thread, 0) for thread, seconds in thread_seconds(server.pid).items()]
+    served = [seconds - before.get(thread, 0) for thread, seconds in server_threads.items()]
     total, main_thread = sum(threads.values()), threads.pop(command.pid)
     others = busiest(list(threads.values()), gb)
     return [f"{gb * 1000 / elapsed:.0f}", f"{peak:.0f}", f"{total / gb:.2f}", f"{main_thread / gb:.2f}", others, busiest(served, gb)]
