@@ -129,7 +129,7 @@ def apply_load(nodes: list[Node], clients: list[Client], options: argparse.Names
                     failed.result()
                 samples.append(last := sample())
                 if len(samples) % 20 == 0:
-                    print(f"  {last.seconds:5.0f} s  {last.operations:7} operations  {last.segments:6} segments  RSS {max(last.rss_mib):.0f} MiB", flush=True)
+                    print(f"  {last.seconds:5.0f} s  {last.operations:7} operations  {last.segments:6} segments  memory {max(last.rss_mib):.0f} MiB", flush=True)
         finally:
             # The clients are not stopped first, so that requests are in flight.
             for node in nodes:
@@ -183,7 +183,7 @@ def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -
         (end.segments >= wanted_segments, "segments", f"{end.segments}", f"at least {wanted_segments}"),
         (
             rss_end - rss <= MAX_RSS_GROWTH_MIB + caches,
-            "RSS growth",
+            "memory growth",
             f"{rss_end - rss:+.1f} MiB ({rss:.0f} to {rss_end:.0f})",
             f"at most {MAX_RSS_GROWTH_MIB} MiB plus {caches} MiB of caches",
         ),
