@@ -215,8 +215,9 @@ pub async fn payload_for_peer(
     answer(group, item, read.await)
 }
 
-/// A payload may not be in the location index until its entry is applied, so a follower reads it
-/// from the entry. Returns `None` if the entry is applied, missing or damaged.
+/// A payload might not be in the location index until its entry is applied, so a follower reads it
+/// from the entry. Returns `None` if the entry is applied, missing or damaged. A failed read is an
+/// error, because it does not show that the entry is damaged.
 async fn unapplied_payload(group: &Group, payload: PayloadId) -> Result<Option<Bytes>, KvError> {
     if payload.index <= group.replica.applied() {
         return Ok(None);
