@@ -38,4 +38,5 @@ pauses "one node"
 stop_server
 rm -r "$dir"/{store,vault,restored}
 start_cluster
+MINIKV_HTTP_ENDPOINT=http://$http
 pauses "three nodes"
