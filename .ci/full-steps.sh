@@ -122,7 +122,7 @@ step_checked_processes() { cargo test --workspace --locked --test integration --
 step backup-faults foreground 18 release
 step_backup_faults() { MINIKV_BACKUP_FAULTS=all process_tests --ignored --test-threads 2 backup_destinations::after_any_fault; }
 
-step kills foreground - release
+step kills foreground 18 release
 step_kills() {
   MINIKV_KILL_ROUNDS=100 MINIKV_KILL_POINTS=20 MINIKV_COMPACTION=full process_tests --include-ignored --test-threads 2 kill:: compaction::
 }
@@ -256,7 +256,7 @@ step release-files foreground 4 release
 step_release_files() { compat-tests/release_files/workflow.sh "$minikv"; }
 
 # Unlike `containers`, this fails on a machine that cannot run them.
-step kubernetes foreground - release
+step kubernetes foreground 4 release
 step_kubernetes() {
   compat-tests/containers/run.sh --must "$minikv"
   compat-tests/helm/kubernetes.sh --must "$minikv"
@@ -275,7 +275,7 @@ step_chart_scaling() {
   rm -r "$work"
 }
 
-step minio-setups foreground - release
+step minio-setups foreground 2 release
 step_minio_setups() { compat-tests/containers/run.sh --minio-setups --must "$minikv"; }
 
 step more-tools foreground 10 release
