@@ -23,7 +23,7 @@ fn strace(fsync: Duration) -> Vec<String> {
 }
 
 /// Reports the test as skipped if disks cannot be slowed.
-fn can_slow_disks() -> bool {
+pub(super) fn can_slow_disks() -> bool {
     let line = strace(Duration::from_millis(1));
     let tried = Command::new(&line[0]).args(&line[1..]).arg("true").output();
     let why = match tried {
@@ -35,14 +35,18 @@ fn can_slow_disks() -> bool {
     false
 }
 
+pub(super) async fn restart_with_slow_disk(cluster: &mut Cluster, node: usize, fsync: Duration) {
+    let started = cluster.setups[node].start_under(&strace(fsync)).await;
+    cluster.servers[node] = Some(started.unwrap());
+}
+
 /// Starts three nodes. Those in `slow` have a slow disk.
 async fn start(slow: &[usize], fsync: Duration) -> (Cluster, Load) {
     let mut cluster = Cluster::start().await;
     let load = Load::begin(&cluster).await;
     for &node in slow {
         cluster.kill(node);
-        let started = cluster.setups[node].start_under(&strace(fsync)).await;
-        cluster.servers[node] = Some(started.unwrap());
+        restart_with_slow_disk(&mut cluster, node, fsync).await;
     }
     // Wait until there are leaders and the nodes have measured their disks.
     load.during(&cluster, &[0, 1, 2], tokio::time::sleep(15 * fsync))
