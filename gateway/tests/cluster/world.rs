@@ -8,11 +8,12 @@ use minikv_tests::load::LoadHistory;
 use minikv_tests::server::{self, Server, Setup, free_port};
 
 pub struct Cluster {
-    dir: tempfile::TempDir,
     /// Settings of a node, by its number and data directory.
     make: Box<dyn Fn(usize, PathBuf) -> Setup>,
     pub setups: Vec<Setup>,
     pub servers: Vec<Option<Server>>,
+    /// Dropped last, because files that running servers create would keep it from being removed.
+    dir: tempfile::TempDir,
 }
 
 pub fn set(setup: &mut Setup, name: &str, value: &str) {
