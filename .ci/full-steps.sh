@@ -171,15 +171,25 @@ step_operation_costs() { with_clients bench/run.sh operations "$release/minikv";
 
 step operator-properties foreground - simulator
 step_operator_properties() { for nodes in 1 2 3; do operator_test --nodes "$nodes" --properties 1 2 3; done; }
-step operator-one-node foreground - simulator
-step_operator_one_node() { operator_test --nodes 1 --minutes 20; }
-step operator-five-nodes foreground - simulator
-step_operator_five_nodes() { operator_test --nodes 5 --minutes 20; }
 
-step soak-one-node foreground 26 release
-step_soak_one_node() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nodes 1; }
-step soak-five-nodes foreground 26 release
-step_soak_five_nodes() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nodes 5; }
+# These runs last a fixed time and mostly wait, so both sizes run at once.
+on_one_and_five_nodes() { # COMMAND...
+  local log failed=0
+  log=$(mktemp)
+  "$@" --nodes 5 >"$log" 2>&1 &
+  "$@" --nodes 1 || failed=1
+  wait $! || failed=1
+  cat "$log"
+  rm "$log"
+  return $failed
+}
+
+step operator foreground - simulator
+step_operator() { on_one_and_five_nodes operator_test --minutes 20; }
+
+# Needs 36 GiB of temporary space.
+step soak foreground - release
+step_soak() { on_one_and_five_nodes bench/run.sh soak --binary "$minikv" --seconds 1440; }
 
 step five-nodes foreground 45 release
 step_five_nodes() { tests/five_nodes.sh "$minikv"; }
@@ -189,19 +199,19 @@ step_five_nodes_clients() { client_tests --five-nodes; }
 step cluster-clients foreground 2 release
 step_cluster_clients() { client_tests --cluster; }
 
-step cluster-faults foreground - release
+step cluster-faults foreground 11 release
 step_cluster_faults() { MINIKV_CLUSTER_KILLS=50 MINIKV_CLUSTER_FAULTS=full process_tests --include-ignored --test-threads 2 cluster::; }
 
-step signatures foreground - release
+step signatures foreground 2 release
 step_signatures() {
   MINIKV_CHANGES=1000000 process_tests --include-ignored changed_requests::
   SIGNED_REQUESTS=10000 client_tests signatures
 }
 
-step console-pages foreground - release
+step console-pages foreground 6 release
 step_console_pages() { compat-tests/console/run.sh "$minikv"; }
 
-step console-everyday foreground - release
+step console-everyday foreground 4 release
 step_console_everyday() {
   compat-tests/console/run.sh "$minikv" bucket_access bucket_creation bulk_restore folders forms hosting keyboard_focus ca_download narrow_screens snapshots
 }
