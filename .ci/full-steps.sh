@@ -105,7 +105,7 @@ step portable-io foreground 7
 step_portable_io() { .ci/platforms fallback; }
 
 # Links a packaged build of the version that Cargo.lock names.
-step rocksdb foreground -
+step rocksdb foreground 8
 step_rocksdb() {
   local version library
   version=$(sed -n '/^name = "librocksdb-sys"/ { n; s/.*+\(.*\)"/\1/p }' Cargo.lock)
@@ -169,27 +169,27 @@ step_distance() { with_clients python -m distance.run "$minikv"; }
 step operation-costs foreground 2 simulator
 step_operation_costs() { with_clients bench/run.sh operations "$release/minikv"; }
 
-step operator-properties foreground - simulator
+step operator-properties foreground 9 simulator
 step_operator_properties() { for nodes in 1 2 3; do operator_test --nodes "$nodes" --properties 1 2 3; done; }
 
-# These runs last a fixed time and mostly wait, so both sizes run at once.
-on_one_and_five_nodes() { # COMMAND...
+# Both sizes at once, because they last a fixed time and mostly wait.
+step operator foreground 21 simulator
+step_operator() {
   local log failed=0
   log=$(mktemp)
-  "$@" --nodes 5 >"$log" 2>&1 &
-  "$@" --nodes 1 || failed=1
+  operator_test --minutes 20 --nodes 5 >"$log" 2>&1 &
+  operator_test --minutes 20 --nodes 1 || failed=1
   wait $! || failed=1
   cat "$log"
   rm "$log"
   return $failed
 }
 
-step operator foreground - simulator
-step_operator() { on_one_and_five_nodes operator_test --minutes 20; }
-
-# Needs 36 GiB of temporary space.
-step soak foreground - release
-step_soak() { on_one_and_five_nodes bench/run.sh soak --binary "$minikv" --seconds 1440; }
+# One at a time, because each times a restart.
+step soak-one-node foreground 27 release
+step_soak_one_node() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nodes 1; }
+step soak-five-nodes foreground 27 release
+step_soak_five_nodes() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nodes 5; }
 
 step five-nodes foreground 45 release
 step_five_nodes() { tests/five_nodes.sh "$minikv"; }
@@ -294,9 +294,9 @@ step_more_tools() { bash compat-tests/install.sh --full; }
 step openapi foreground 4 more-tools
 step_openapi() { bash compat-tests/openapi/run.sh "$minikv"; }
 
-step all-clients foreground - more-tools
+step all-clients foreground 11 more-tools
 step_all_clients() { client_tests --full; }
-step clients-as-user foreground - more-tools
+step clients-as-user foreground 2 more-tools
 step_clients_as_user() { client_tests --user aws-cli boto3 rclone mc restic s3cmd; }
 
 step proxies foreground 36 more-tools
