@@ -97,6 +97,7 @@ class Sample:
     seconds: float
     operations: int
     cpu_seconds: float
+    client_cpu_seconds: float
     rss_mib: list[float]
     descriptors: int
     segments: int
@@ -114,6 +115,7 @@ def apply_load(nodes: list[Node], clients: list[Client], options: argparse.Names
             time.monotonic() - began,
             sum(client.operations for client in clients),
             sum(cpu_seconds(node.pid()) for node in nodes),
+            sum(client.cpu_seconds for client in clients),
             # Without the pages of the executable, which the kernel may evict meanwhile.
             [memory_mib(node.pid(), "RssAnon") for node in nodes],
             max(node.descriptors() for node in nodes),
@@ -160,8 +162,11 @@ def restart(nodes: list[Node]) -> float:
     return time.monotonic() - began
 
 
-def cpu_ms_per_operation(samples: list[Sample]) -> float:
-    return 1000 * (samples[-1].cpu_seconds - samples[0].cpu_seconds) / max(1, samples[-1].operations - samples[0].operations)
+def cpu_ms_per_operation(samples: list[Sample]) -> tuple[float, float]:
+    """Returns the cost of the nodes and that of the clients."""
+    first, last = samples[0], samples[-1]
+    scale = 1000 / max(1, last.operations - first.operations)
+    return scale * (last.cpu_seconds - first.cpu_seconds), scale * (last.client_cpu_seconds - first.client_cpu_seconds)
 
 
 def final_rss_mib(samples: list[Sample]) -> list[float]:
@@ -176,8 +181,10 @@ def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -
     last = [sample for sample in samples if sample.seconds >= end.seconds * 9 / 10]
     rss, rss_end = max(zip(final_rss_mib(first), final_rss_mib(last), strict=True), key=lambda pair: pair[1] - pair[0])
     caches = sum(CACHES_MIB.values())
-    cpu, cpu_end = cpu_ms_per_operation(first), cpu_ms_per_operation(last)
+    (cpu, client_cpu), (cpu_end, client_cpu_end) = cpu_ms_per_operation(first), cpu_ms_per_operation(last)
     cpu_growth = 100 * (cpu_end / cpu - 1)
+    # The clients' work is constant, so their cost shows whether the machine itself became slower.
+    cpu_figure = f"{cpu_growth:+.0f} % ({cpu:.2f} to {cpu_end:.2f} ms; clients {client_cpu:.3f} to {client_cpu_end:.3f})"
     descriptors = max(sample.descriptors for sample in samples)
     rows = [
         (end.segments >= wanted_segments, "segments", f"{end.segments}", f"at least {wanted_segments}"),
@@ -188,7 +195,7 @@ def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -
             f"at most {MAX_RSS_GROWTH_MIB} MiB plus {caches} MiB of caches",
         ),
         (descriptors < MAX_DESCRIPTORS, "descriptors", f"{descriptors} plus connections", f"under {MAX_DESCRIPTORS}"),
-        (cpu_growth <= MAX_CPU_GROWTH_PERCENT, "CPU per operation", f"{cpu_growth:+.0f} % ({cpu:.2f} to {cpu_end:.2f} ms)", f"at most +{MAX_CPU_GROWTH_PERCENT} %"),
+        (cpu_growth <= MAX_CPU_GROWTH_PERCENT, "CPU per operation", cpu_figure, f"at most +{MAX_CPU_GROWTH_PERCENT} %"),
         (restart_seconds < MAX_RESTART_SECONDS, "restart", f"{restart_seconds:.2f} s", f"under {MAX_RESTART_SECONDS} s"),
     ]
     for is_met, name, figure, limit in rows:
