@@ -163,7 +163,7 @@ step_accidents_limits() {
 step accidents-costs foreground 20 simulator
 step_accidents_costs() { accident_tests --full --jobs 1 cost_of_scans: cost_of_large_tables: bounded_pages: disk_sleep: delivery_queues: backups:; }
 
-step distance foreground - release
+step distance foreground 5 release
 step_distance() { with_clients python -m distance.run "$minikv"; }
 
 step operation-costs foreground 2 simulator
@@ -172,7 +172,7 @@ step_operation_costs() { with_clients bench/run.sh operations "$release/minikv";
 step operator-properties foreground 9 simulator
 step_operator_properties() { for nodes in 1 2 3; do operator_test --nodes "$nodes" --properties 1 2 3; done; }
 
-# Both sizes at once, because they last a fixed time and mostly wait.
+# Runs the one-node and five-node tests at once, because they last a fixed time and mostly wait.
 step operator foreground 21 simulator
 step_operator() {
   local log failed=0
@@ -185,7 +185,7 @@ step_operator() {
   return $failed
 }
 
-# One at a time, because each times a restart.
+# One at a time, because each measures the time of a restart.
 step soak-one-node foreground 27 release
 step_soak_one_node() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nodes 1; }
 step soak-five-nodes foreground 27 release
