@@ -32,6 +32,7 @@ WHOLE_STORE = {
     "summary": "checks every target, site and pack",
     "drives": "surveys every pack",
     "erasure": "surveys every pack",
+    "setScheme": "starts a survey of every pack",
     "purgeDrives": "starts a check of every file on the drives",
     "minio:Info": "counts all buckets",
 }
