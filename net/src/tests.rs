@@ -141,7 +141,7 @@ async fn passes(from: &Node, (to, by): (u64, &Node), lane: TrafficClass, text: &
             }
         }
     };
-    within("passing a message", passing).await;
+    within(&format!("passing the message {text:?}"), passing).await;
 }
 
 fn link(of: &Node, to: u64) -> PeerLink {
