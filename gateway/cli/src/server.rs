@@ -271,7 +271,7 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(host::cores());
     }
-    // The allocator keeps blocks that other threads have freed until their own thread allocates or ends.
+    // The allocator keeps a freed block until the thread that allocated it allocates again or ends.
     // Blocking threads take turns, so with a longer timeout a light load keeps all of them alive.
     builder.thread_keep_alive(Duration::from_millis(100));
     let runtime = builder
