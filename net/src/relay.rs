@@ -65,7 +65,8 @@ impl Shared {
 
     /// Sends all peers the list of nodes to which this one is connected.
     pub(crate) fn tell_reached(&self) {
-        let peers = self.peers.read();
+        // Exclusive, so that no thread sends an older list after a newer one.
+        let peers = self.peers.write();
         let reached = peers
             .values()
             .filter(|peer| !peer.missing().contains(&TrafficClass::Log));
