@@ -654,8 +654,12 @@ async fn silent_gateway_stays_connected_until_it_uses_a_relay() {
     passes(&gateway, (2, &two), TrafficClass::Log, "direct").await;
     passes(&one, (2, &two), TrafficClass::Log, "between nodes").await;
     let peer = one.network.shared.peer_or_new(id);
-    POLL.until("all connections", || peer.missing().is_empty())
-        .await;
+    // The gateway finishes connecting after the node, and this cable cannot cause a TCP timeout.
+    let ends = [peer.clone(), gateway.network.shared.peer_or_new(1)];
+    POLL.until("all connections", || {
+        ends.iter().all(|end| end.missing().is_empty())
+    })
+    .await;
 
     is_cut.store(true, Ordering::Relaxed);
     let cut_at = clock::now();
