@@ -10,7 +10,7 @@ use minikv_tests::load::LoadHistory;
 use minikv_tests::s3::S3Attempt;
 
 use super::load::{GOES_ON, Load};
-use super::namespaces::rerun_in_namespaces;
+use super::namespaces::{rerun_in_namespaces, run};
 use super::world::{Cluster, setup, verify};
 
 /// Starts three nodes. Those in `nodes` store their data on the small disk.
@@ -70,7 +70,10 @@ async fn one_full_disk_does_not_stop_the_cluster() {
     let mut cluster = start(&small, &[0]).await;
     let load = Load::begin(&cluster).await;
     let fills = async {
-        let filler = fill_up(&small);
+        // On another thread, because the clients run in this task.
+        let small = small.clone();
+        let filler = tokio::task::spawn_blocking(move || fill_up(&small));
+        let filler = filler.await.unwrap();
         tokio::time::sleep(Duration::from_secs(6)).await;
         filler
     };
@@ -78,6 +81,8 @@ async fn one_full_disk_does_not_stop_the_cluster() {
     println!("a full disk: {seen:.1?}");
     assert!(seen.iter().all(|seen| seen.gap < GOES_ON), "{seen:?}");
     std::fs::remove_file(&filler).unwrap();
+    // The node now copies what the clients wrote meanwhile, which on a fast machine exceeds its disk.
+    run("mount", &["-o", "remount,size=4G", small.to_str().unwrap()]);
     if cluster.server(0).http_get("/livez").await.is_none() {
         println!("the node with the full disk has exited; restarting it");
         cluster.kill(0);
