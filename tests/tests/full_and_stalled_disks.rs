@@ -32,6 +32,21 @@ fn full_member_does_not_stop_the_group() {
     }
 }
 
+#[test]
+fn repair_on_a_full_member_names_the_full_disk() {
+    Sim::new(1).run(async {
+        let world = ThreeNodes::start(1).await;
+        world.nodes.fill(3, 64 << 10, Duration::from_secs(120));
+        clock::sleep(Duration::from_secs(5)).await;
+        world.put(1, "object", LARGE).await;
+        clock::sleep(Duration::from_secs(45)).await;
+        let jobs = world.node(3).status().await.jobs;
+        let repair = jobs.iter().find(|job| job.name == "copy-repair").unwrap();
+        let error = &repair.failing[0].error;
+        assert!(error.ends_with("the disk is nearly full"), "{error}");
+    });
+}
+
 /// Small objects would use up the reserved space of both, and then nothing could be deleted.
 #[test]
 #[ignore = "slow"]

@@ -278,10 +278,16 @@ async fn repair_missing(group: &Group) -> Result<(), JobError> {
         let some = missing.drain(..missing.len().min(MAX_FAILED)).collect();
         failed.append(&mut fetch_all(group, some).await);
     }
-    let why = |one: &Missing| format!("cannot copy {} from another node", one.what);
-    let error = failed.first().map(why).map(JobError::transient);
+    let error = failed.first().map(|(one, cause)| {
+        JobError::transient(format!(
+            "cannot copy {} from another node: {cause}",
+            one.what
+        ))
+    });
     // Requeue the failed items last, so that the next round tries the others first.
-    let left = missing.into_iter().chain(failed);
+    let left = missing
+        .into_iter()
+        .chain(failed.into_iter().map(|(one, _)| one));
     left.for_each(|one| queue.return_missing(one));
     error.map_or(Ok(()), Err)
 }
@@ -304,8 +310,11 @@ async fn wait_for_late_frames(group: &Group, missing: &[Missing]) {
     }
 }
 
-/// Fetches the `missing` items, and returns those that are still missing.
-pub(super) async fn fetch_all(group: &Group, missing: Vec<Missing>) -> Vec<Missing> {
+/// Fetches the `missing` items, and returns those that are still missing, each with the cause.
+pub(super) async fn fetch_all(
+    group: &Group,
+    missing: Vec<Missing>,
+) -> Vec<(Missing, WriteFrameError)> {
     let fetched = missing.into_iter().map(|one| fetch_missing(group, one));
     let left = stream::iter(fetched).buffer_unordered(CONCURRENT_REPAIRS);
     left.filter_map(std::future::ready).collect().await
@@ -317,7 +326,7 @@ fn has_all_locations(group: &Group, run: &ChunkRun) -> bool {
 }
 
 /// Returns the item if it is still missing, or `None` if it is now present or no longer referenced.
-async fn fetch_missing(group: &Group, missing: Missing) -> Option<Missing> {
+async fn fetch_missing(group: &Group, missing: Missing) -> Option<(Missing, WriteFrameError)> {
     let fetched = match &missing.what {
         ReferencedData::Run(run) => {
             let all = 0..run.count;
@@ -332,7 +341,7 @@ async fn fetch_missing(group: &Group, missing: Missing) -> Option<Missing> {
         }
         Err(error) => {
             tracing::debug!(group = %group.id, what = %missing.what, %error, "still missing");
-            Some(missing)
+            Some((missing, error))
         }
     }
 }

@@ -161,7 +161,7 @@ impl Pass {
         if !page.missing.is_empty() {
             let (named, others) = still_named(replica, vshard, page.missing).await?;
             now.has_changed |= others > 0;
-            for mut left in fetch_all(group, named).await {
+            for (mut left, _) in fetch_all(group, named).await {
                 self.search.owe(left.what.to_string());
                 left.owed_to = Some(self.search.clone());
                 replica.repair_queue.return_missing(left);
