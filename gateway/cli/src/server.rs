@@ -272,8 +272,8 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
         builder.worker_threads(host::cores());
     }
     // The allocator keeps a freed block until the thread that allocated it allocates again or ends.
-    // Blocking threads take turns, so with a longer timeout a light load keeps all of them alive.
-    builder.thread_keep_alive(Duration::from_millis(100));
+    // Blocking threads take turns, so every 50 jobs per second keep one alive; a longer timeout keeps more.
+    builder.thread_keep_alive(Duration::from_millis(20));
     let runtime = builder
         .enable_all()
         .build()
