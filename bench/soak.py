@@ -182,8 +182,9 @@ def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -
     rss, rss_end = max(zip(final_rss_mib(first), final_rss_mib(last), strict=True), key=lambda pair: pair[1] - pair[0])
     caches = sum(CACHES_MIB.values())
     (cpu, client_cpu), (cpu_end, client_cpu_end) = cpu_ms_per_operation(first), cpu_ms_per_operation(last)
-    cpu_growth = 100 * (cpu_end / cpu - 1)
-    # The clients' work is constant, so their cost shows whether the machine itself became slower.
+    # The clients' work is constant, so a rise in their cost means that the machine itself became slower.
+    machine_slowdown = max(1, client_cpu_end / client_cpu)
+    cpu_growth = 100 * (cpu_end / cpu / machine_slowdown - 1)
     cpu_figure = f"{cpu_growth:+.0f} % ({cpu:.2f} to {cpu_end:.2f} ms; clients {client_cpu:.3f} to {client_cpu_end:.3f})"
     descriptors = max(sample.descriptors for sample in samples)
     rows = [
@@ -195,7 +196,7 @@ def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -
             f"at most {MAX_RSS_GROWTH_MIB} MiB plus {caches} MiB of caches",
         ),
         (descriptors < MAX_DESCRIPTORS, "descriptors", f"{descriptors} plus connections", f"under {MAX_DESCRIPTORS}"),
-        (cpu_growth <= MAX_CPU_GROWTH_PERCENT, "CPU per operation", cpu_figure, f"at most +{MAX_CPU_GROWTH_PERCENT} %"),
+        (cpu_growth <= MAX_CPU_GROWTH_PERCENT, "CPU per operation", cpu_figure, f"at most +{MAX_CPU_GROWTH_PERCENT} % beyond the clients' growth"),
         (restart_seconds < MAX_RESTART_SECONDS, "restart", f"{restart_seconds:.2f} s", f"under {MAX_RESTART_SECONDS} s"),
     ]
     for is_met, name, figure, limit in rows:
