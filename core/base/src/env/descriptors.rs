@@ -27,8 +27,20 @@ static WAITING: AtomicUsize = AtomicUsize::new(0);
 static SHORTAGE: Notify = Notify::const_new();
 
 thread_local! {
-    /// Set on the threads of `task::blocking`.
-    pub(super) static MAY_BLOCK: Cell<bool> = const { Cell::new(false) };
+    static MAY_BLOCK: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `work` for `task::blocking`. Only that work may wait without limit: its thread can become a worker later.
+pub(super) fn allow_waiting<T>(work: impl FnOnce() -> T) -> T {
+    struct Reset;
+    impl Drop for Reset {
+        fn drop(&mut self) {
+            MAY_BLOCK.set(false);
+        }
+    }
+    MAY_BLOCK.set(true);
+    let _reset = Reset;
+    work()
 }
 
 /// `usual` descriptors, but no more than one `part` of the limit.
@@ -108,5 +120,19 @@ mod tests {
             result.map_err(|error| Errno::from_io_error(&error)),
             Err(Some(Errno::IO))
         );
+    }
+
+    /// A thread of the pool becomes a worker when another worker blocks.
+    #[test]
+    fn task_does_not_wait_forever_on_a_thread_that_ran_blocking_work() {
+        wait_from_now_on();
+        let mut errors = std::iter::repeat_n(Errno::MFILE, MAX_RETRIES_IN_TASK as usize + 1);
+        let open =
+            move || open_when_free(|| errors.next().map_or(Ok(()), |error| Err(error.into())));
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.max_blocking_threads(1).build().unwrap();
+        runtime.block_on(crate::env::task::blocking(|| ()));
+        let result = runtime.block_on(runtime.spawn_blocking(open)).unwrap();
+        assert!(result.is_err());
     }
 }

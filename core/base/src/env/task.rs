@@ -201,10 +201,7 @@ where
         clippy::disallowed_methods,
         reason = "the one place that hands out blocking work"
     )]
-    let handle = runtime.spawn_blocking(|| {
-        super::descriptors::MAY_BLOCK.set(true);
-        work()
-    });
+    let handle = runtime.spawn_blocking(|| super::descriptors::allow_waiting(work));
     match handle.await {
         Ok(output) => output,
         Err(error) => match error.try_into_panic() {
