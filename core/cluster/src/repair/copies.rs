@@ -279,10 +279,7 @@ async fn repair_missing(group: &Group) -> Result<(), JobError> {
         failed.append(&mut fetch_all(group, some).await);
     }
     let error = failed.first().map(|(one, cause)| {
-        JobError::transient(format!(
-            "cannot copy {} from another node: {cause}",
-            one.what
-        ))
+        JobError::transient(format!("cannot copy {} to this node: {cause}", one.what))
     });
     // Requeue the failed items last, so that the next round tries the others first.
     let left = missing
