@@ -44,6 +44,8 @@ from shared.soak_load import (
 MAX_RSS_GROWTH_MIB = 32
 MAX_DESCRIPTORS = 1024
 MAX_CPU_GROWTH_PERCENT = 25
+# Limited, because a busy server also slows down the clients that share its cores.
+MAX_MACHINE_SLOWDOWN = 1.3
 MAX_RESTART_SECONDS = 2
 # The caches are small so that they cannot mask memory growth.
 CACHES_MIB = {"OVERLAY": 8, "BLOCK_CACHE": 8}
@@ -183,9 +185,9 @@ def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -
     caches = sum(CACHES_MIB.values())
     (cpu, client_cpu), (cpu_end, client_cpu_end) = cpu_ms_per_operation(first), cpu_ms_per_operation(last)
     # The clients' work is constant, so a rise in their cost means that the machine itself became slower.
-    machine_slowdown = max(1, client_cpu_end / client_cpu)
+    machine_slowdown = min(max(1, client_cpu_end / client_cpu), MAX_MACHINE_SLOWDOWN)
     cpu_growth = 100 * (cpu_end / cpu / machine_slowdown - 1)
-    cpu_figure = f"{cpu_growth:+.0f} % ({cpu:.2f} to {cpu_end:.2f} ms; clients {client_cpu:.3f} to {client_cpu_end:.3f})"
+    cpu_figure = f"{cpu_growth:+.0f} % ({cpu:.2f} to {cpu_end:.2f} ms, divided by the machine's slowdown of {machine_slowdown:.2f})"
     descriptors = max(sample.descriptors for sample in samples)
     rows = [
         (end.segments >= wanted_segments, "segments", f"{end.segments}", f"at least {wanted_segments}"),
@@ -196,7 +198,7 @@ def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -
             f"at most {MAX_RSS_GROWTH_MIB} MiB plus {caches} MiB of caches",
         ),
         (descriptors < MAX_DESCRIPTORS, "descriptors", f"{descriptors} plus connections", f"under {MAX_DESCRIPTORS}"),
-        (cpu_growth <= MAX_CPU_GROWTH_PERCENT, "CPU per operation", cpu_figure, f"at most +{MAX_CPU_GROWTH_PERCENT} % beyond the clients' growth"),
+        (cpu_growth <= MAX_CPU_GROWTH_PERCENT, "CPU per operation", cpu_figure, f"at most +{MAX_CPU_GROWTH_PERCENT} %"),
         (restart_seconds < MAX_RESTART_SECONDS, "restart", f"{restart_seconds:.2f} s", f"under {MAX_RESTART_SECONDS} s"),
     ]
     for is_met, name, figure, limit in rows:
