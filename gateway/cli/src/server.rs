@@ -272,7 +272,7 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
         builder.worker_threads(host::cores());
     }
     // The allocator keeps a freed block until the thread that allocated it allocates again or ends.
-    // Blocking threads take turns, so every 50 jobs per second keep one alive; a longer timeout keeps more.
+    // Jobs rotate among idle threads, so about one thread stays alive for every 50 jobs per second.
     builder.thread_keep_alive(Duration::from_millis(20));
     let runtime = builder
         .enable_all()
