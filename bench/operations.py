@@ -23,7 +23,8 @@ from shared.operations_store import Peers, Samples, Store
 
 GROWTH, TOLERANCE = 10, 1.5
 # A scenario gets another batch of rounds as long as one of its calls is over the limit.
-ROUNDS, BATCHES = 5, 4
+# On a busy machine, the ratio of a cheap call can still be off by half after 20 rounds.
+ROUNDS, BATCHES = 5, 16
 # Calls to which no item is unrelated.
 WHOLE_STORE = {
     "auditVerify": "checks every record",
