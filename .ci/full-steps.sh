@@ -3,21 +3,17 @@
 
 earlier=$cache/releases
 
-# Unoptimized, because optimizing them takes longer than the tests that run them.
-# They share the build of their dependencies. Fresh timestamps keep cargo from mistaking one commit's crates for another's.
-step earlier-releases background 30
+# Release 0.6, the only one that can share a cluster with this one. Unoptimized, because optimizing it takes longer than the tests that run it.
+step earlier-releases background 12
 step_earlier_releases() {
-  local commit checkout
-  for commit in 447e5fb fe3897d c91887e 7d2d317 ce8b6e9; do
-    [ ! -x "$earlier/$commit/minikv" ] || continue
-    checkout=$(mktemp -d)
-    git archive "$commit" | tar -x --touch -C "$checkout"
-    CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false \
-      cargo build --locked --quiet --manifest-path "$checkout/Cargo.toml" --target-dir "$earlier/target" --bin minikv
-    install -D "$earlier/target/debug/minikv" "$earlier/$commit/minikv"
-    rm -r "$checkout"
-  done
-  rm -rf "$earlier/target"
+  local checkout
+  [ ! -x "$earlier/ce8b6e9/minikv" ] || return 0
+  checkout=$(mktemp -d)
+  git archive ce8b6e9 | tar -x --touch -C "$checkout"
+  CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false \
+    cargo build --locked --quiet --manifest-path "$checkout/Cargo.toml" --target-dir "$earlier/target" --bin minikv
+  install -D "$earlier/target/debug/minikv" "$earlier/ce8b6e9/minikv"
+  rm -r "$checkout" "$earlier/target"
 }
 
 step slow-simulations background 12 simulator
@@ -96,7 +92,7 @@ step arm background 14
 step_arm() { .ci/platforms arm; }
 
 step fresh-clone foreground 35
-step_fresh_clone() { tests/fresh_clone.sh; }
+step_fresh_clone() { tests/scripts/fresh_clone.sh; }
 
 # These builds lock the target directory, so they would block the foreground steps from the background.
 step interleavings foreground 4
@@ -112,7 +108,7 @@ step_rocksdb() {
   library=$cache/rocksdb-$version/lib
   apt_install libclang-dev g++
   [ -e "$library/librocksdb.so" ] || micromamba create -y -q -p "${library%/lib}" -c conda-forge "rocksdb=$version=*_default" >/dev/null
-  ROCKSDB_LIB_DIR=$library LD_LIBRARY_PATH=$library tests/rocksdb.sh
+  ROCKSDB_LIB_DIR=$library LD_LIBRARY_PATH=$library tests/scripts/rocksdb.sh
 }
 
 # The slow tests of processes again, with debug assertions and overflow checks.
@@ -129,9 +125,9 @@ step_kills() {
 
 step full-disks foreground 7 release
 step_full_disks() {
-  MINIKV_BINARY=$minikv tests/disk_full.sh 2G large
-  MINIKV_BINARY=$minikv tests/disk_full.sh 256M small
-  tests/full_file_systems.sh "$minikv"
+  MINIKV_BINARY=$minikv tests/scripts/disk_full.sh 2G large
+  MINIKV_BINARY=$minikv tests/scripts/disk_full.sh 256M small
+  tests/scripts/full_file_systems.sh "$minikv"
 }
 
 step accidents-nodes foreground 10 simulator
@@ -192,7 +188,7 @@ step soak-five-nodes foreground 27 release
 step_soak_five_nodes() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nodes 5; }
 
 step five-nodes foreground 45 release
-step_five_nodes() { tests/five_nodes.sh "$minikv"; }
+step_five_nodes() { tests/scripts/five_nodes.sh "$minikv"; }
 step five-nodes-clients foreground 4 release
 step_five_nodes_clients() { client_tests --five-nodes; }
 
@@ -279,8 +275,8 @@ step_chart_scaling() {
   [ -x "$tools/bin/helm" ] ||
     micromamba create -y -q -p "$tools" -c conda-forge kubernetes-{server,client}=1.34.3 kubernetes-helm=3.19.0 etcd >/dev/null
   work=$(mktemp -d)
-  git archive c91887e packaging/helm/minikv | tar -x -C "$work"
-  PATH=$tools/bin:$PATH with_clients python compat-tests/helm/sandbox.py "$work/sandbox" "$minikv" "$earlier/c91887e/minikv" \
+  git archive ce8b6e9 packaging/helm/minikv | tar -x -C "$work"
+  PATH=$tools/bin:$PATH with_clients python compat-tests/helm/sandbox.py "$work/sandbox" "$minikv" "$earlier/ce8b6e9/minikv" \
     python compat-tests/helm/scaling.py "$work/packaging/helm/minikv"
   rm -r "$work"
 }
@@ -352,22 +348,12 @@ step_brokers() {
 step authorization-cost foreground 1 simulator
 step_authorization_cost() { bench/regress.sh --users "$release/minikv"; }
 
-# Every pair of drives, and upgrades to drives and to direct writes.
-step drive-upgrades foreground 7 release earlier-releases
-step_drive_upgrades() {
-  with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv" --every-pair --earlier "$earlier/447e5fb/minikv"
-  with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv" --only direct_writes --packing "$earlier/fe3897d/minikv"
-}
+step drive-pairs foreground 4 release
+step_drive_pairs() { with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv" --every-pair; }
 
-step rolling-upgrades foreground 12 release earlier-releases
+step rolling-upgrades foreground 9 release earlier-releases
 step_rolling_upgrades() {
-  with_clients python -m accidents.upgrade "$earlier/c91887e/minikv" "$minikv" --predates-standbys
-  with_clients python -m accidents.upgrade "$earlier/7d2d317/minikv" "$minikv"
   with_clients python -m accidents.upgrade "$earlier/ce8b6e9/minikv" "$minikv"
-}
-
-step backups-across-releases foreground 1 release earlier-releases
-step_backups_across_releases() {
-  with_clients python compat-tests/storage/snapshots_in_backups.py "$minikv" "$earlier/c91887e/minikv"
-  tests/released/encrypted-backup.sh "$minikv" "$earlier/7d2d317/minikv"
+  with_clients python -m accidents.skipped_step "$earlier/ce8b6e9/minikv" "$minikv"
+  with_clients tests/released/migration.py "$minikv" "$earlier/ce8b6e9/minikv"
 }

@@ -51,13 +51,13 @@ step lint background 10 tools
 step_lint() {
   cargo fmt --all --check
   git grep -lz 'harness\.sh' -- '*.sh' ':!.ci' | xargs -0 shellcheck --external-sources --severity warning compat-tests/harness.sh
-  shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,test-runner,with-sudo} fuzz/run.sh tests/{fresh_clone,rocksdb}.sh
+  shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,test-runner,with-sudo} fuzz/run.sh tests/scripts/{fresh_clone,rocksdb}.sh
   shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh bench/*.sh \
     compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench
   # Without distance/__init__.py, which would have the same module name as bench/distance.py.
   PYTHONPATH='' with_clients mypy --cache-dir "$cache/mypy/tests" --strict bench/{,shared/}*.py compat-tests/helm compat-tests/distance/[!_]*.py \
-    compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} compat-tests/storage/snapshots_in_backups.py \
+    compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} \
     compat-tests/{,clients/,clients/tensorstore/,replication/}*.py compat-tests/migration/{object_history,other_stores,source_changes}.py
   with_clients mypy --cache-dir "$cache/mypy/releases" --strict packaging/sbom.py compat-tests/release_files/host_system.py
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
@@ -112,9 +112,10 @@ step_host_system() {
 step book foreground 1
 step_book() { docs/book.sh; }
 
-step released-data foreground 3 release
+step released-data foreground 7 release
 step_released_data() {
   with_clients tests/released/check.sh "$minikv"
+  with_clients tests/released/migration.py "$minikv"
   with_clients tests/released/backups.sh "$minikv"
   tests/released/encrypted-backup.sh "$minikv"
 }
@@ -124,7 +125,7 @@ step_containers() { compat-tests/containers/run.sh "$minikv"; }
 
 step manual foreground 2 release
 step_manual() {
-  bash tests/first_five_minutes.sh "$minikv"
+  bash tests/scripts/first_five_minutes.sh "$minikv"
   with_clients python compat-tests/manual/examples.py "$minikv"
 }
 

@@ -94,6 +94,7 @@ class Process(subprocess.Popen[bytes]):
 
     def __init__(self, line: Sequence[str], log: Path, environment: Mapping[str, str], cwd: Path | None = None, grace: float = 0) -> None:
         self.line, self.log, self.grace = line, log, grace
+        environment = {"MINIKV_TEST_ANY_FILE_SYSTEM": "1", **environment}
         reader, self.lifeline = os.pipe()
         null = subprocess.DEVNULL
         self.watchdog = subprocess.Popen(["/bin/sh", "-c", WATCHDOG], cwd="/", stdin=reader, stdout=null, stderr=null, process_group=0)

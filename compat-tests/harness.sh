@@ -7,6 +7,7 @@
 read -r port_holder next_port end_port < <(exec python3 "$(dirname "${BASH_SOURCE[0]}")/harness.py") || exit
 scratch=$(mktemp -d "${TMPDIR:-/tmp}/minikv-test.XXXXXX")
 bin=${bin:-} wrapper=()
+export MINIKV_TEST_ANY_FILE_SYSTEM=1
 # A script that is killed runs no trap.
 ends_with_script=(env)
 if command -v setpriv >/dev/null; then ends_with_script=(setpriv --pdeathsig TERM); fi

@@ -100,7 +100,6 @@ start_nodes() { # COUNT
   export STORE=$scratch/cluster/node-0
   with_root_keys start_dev_cluster "$scratch/server.log" "$1" --dir "$scratch/cluster" --restart
   use_endpoints http
-  "$bin" cluster upgrade --data-dir "$STORE" >/dev/null # users, policies and quotas need it
 }
 
 start_cluster() {

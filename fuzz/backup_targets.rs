@@ -24,19 +24,19 @@ use minikv_cli::backup_parsers::{
 };
 use minikv_cli::output::Output;
 use minikv_config::Environment;
-use minikv_core::engine::digest::row_hash;
-use minikv_core::node::backup::{
+use minikv_node::backup::{
     BackupItemRef, BackupPoint, PayloadPiece, Restore, RestoreError, live_items_of, needed_by,
     spaces_of,
 };
-use minikv_core::node::standby::{
+use minikv_node::standby::{
     Primary, PrimaryReply, PromoteOptions, Standby, StandbyStatus, is_standby, promote,
 };
-use minikv_core::node::{ClusterVersion, Node, NodeOptions, stored_node};
-use minikv_core::state::entry::crc64;
-use minikv_core::state::keys;
+use minikv_node::{ClusterVersion, Node, NodeOptions, stored_node};
 use minikv_proto::backup::{Answer, GroupAt, Item, Page, Read, Row};
 use minikv_proto::standby::{Change, Compare, Difference, JournalRecord, Marker};
+use minikv_state::entry::crc64;
+use minikv_state::keys;
+use minikv_storage::engine::digest::row_hash;
 use prost::Message;
 use serde_json::json;
 use tempfile::TempDir;

@@ -19,7 +19,7 @@ use minikv_cluster::replica::AppliedMark;
 use minikv_net::Deframer;
 use minikv_node::reencode_message;
 use minikv_proto::listing::{Page, PageRequest};
-use minikv_proto::peer::{self, ask, message::Content, proposed, reply};
+use minikv_proto::peer::{self, message::Content, peer_request, proposed, reply};
 use minikv_proto::{append, control, entry as wire, row};
 use minikv_server::cluster::token::JoinToken;
 use minikv_state::apply::{Applied, GroupContext, apply};
@@ -287,11 +287,11 @@ fn peer_messages(data: &[u8]) {
     assert_eq!(peer::Message::decode(&again[..]).unwrap(), message);
     let envelopes = || [data, &again[..]].map(|bytes| control::Envelope::decode(bytes).unwrap());
     match message.content.unwrap() {
-        Content::Ask(peer::Ask {
+        Content::Request(peer::PeerRequest {
             what: Some(what), ..
         }) => raft_request(what),
         Content::Reply(peer::Reply { what: Some(what) }) => response(what),
-        Content::Ask(_) => {
+        Content::Request(_) => {
             let [sent, again] = envelopes();
             assert_eq!(sent.request, again.request);
             if let Some(control::request::What::Append(piece)) = sent.request.unwrap().what {
@@ -305,12 +305,12 @@ fn peer_messages(data: &[u8]) {
     }
 }
 
-fn raft_request(sent: ask::What) {
+fn raft_request(sent: peer_request::What) {
     let Some(once) = reencode_request(sent.clone()) else {
         return;
     };
     assert_eq!(reencode_request(once.clone()).as_ref(), Some(&once));
-    if let (ask::What::Append(sent), ask::What::Append(once)) = (sent, once) {
+    if let (peer_request::What::Append(sent), peer_request::What::Append(once)) = (sent, once) {
         assert_eq!(
             (sent.vote, sent.previous, sent.committed, sent.entries.len()),
             (once.vote, once.previous, once.committed, once.entries.len())
@@ -567,7 +567,7 @@ fn raft_snapshot(data: &[u8]) {
         return;
     };
     let (mut blocks, mut files) = (parts[1..].iter(), Vec::new());
-    for run in &mut manifest.runs {
+    for run in &mut manifest.sstables {
         let mut file = Vec::<u8>::new();
         for block in blocks.by_ref() {
             let (kind, body) = choice(block);

@@ -19,41 +19,45 @@ mod node_targets;
 use bytes::Bytes;
 use futures::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
-use minikv::auth::access_key::KeyStore;
-use minikv::auth::action::Action;
-use minikv::auth::authenticate::{ExpectedScope, RequestHead, authenticate, authenticate_form};
-use minikv::auth::body_key::BodyKey;
-use minikv::auth::policy::{
+use minikv_base::ids::{UploadId, VersionId};
+use minikv_model::auth::access_key::KeyStore;
+use minikv_model::auth::action::Action;
+use minikv_model::auth::authenticate::authenticate;
+use minikv_model::auth::authenticate::{ExpectedScope, RequestHead, authenticate_form};
+use minikv_model::auth::body_key::BodyKey;
+use minikv_model::auth::policy::{
     self as access, NoConditionValues, PolicyCaller, PolicyKind, PolicyQuery, PolicyVerdict,
     Resource,
 };
-use minikv::auth::post_policy::PostPolicy;
-use minikv::auth::principal::Principal;
-use minikv::auth::signature_v2::{self, V2RequestTarget as Signed};
-use minikv::auth::signature_v4::{ChunkSigner, Signer, SigningKey, SigningScope, UNSIGNED_PAYLOAD};
-use minikv::auth::{canonical, claim};
-use minikv::object::bucket_settings::{BucketSettings, ObjectSettings};
-use minikv::object::checksum::{Algorithm, Claims};
-use minikv::object::compression::{BLOCK, Codec, CompressedStretch, Tables};
-use minikv::object::conditions::{EtagList, ReadConditions};
-use minikv::object::copy_plan::source_range;
-use minikv::object::cors::{self, CorsRule};
-use minikv::object::get_plan::RequestedRange;
-use minikv::object::record::{ListedRecord, ObjectRecord, PartRecord, UploadRecord};
-use minikv::object::tags::{Tagged, Tags};
-use minikv::object::token::{ListingScope, TokenKey};
-use minikv::object::{attributes, dates, metadata};
-use minikv::ops::VersionName;
-use minikv::outbound::xml::{Element, escaped, url_decoded};
-use minikv::s3::aws_chunked::Decoder;
-use minikv::s3::copy_source::SourceName;
-use minikv::s3::form_body::{MultipartForm, boundary};
-use minikv::s3::minio_admin::encrypted_body::{Sealed, seal};
-use minikv::s3::request_body::{Leftover, client_body};
-use minikv::s3::{header_rules, host::Hosts, inputs, request_xml};
-use minikv::store::payload::PayloadSource;
-use minikv_core::ids::{UploadId, VersionId};
+use minikv_model::auth::post_policy::PostPolicy;
+use minikv_model::auth::principal::Principal;
+use minikv_model::auth::signature_v2::{self, V2RequestTarget as Signed};
+use minikv_model::auth::signature_v4::{
+    ChunkSigner, Signer, SigningKey, SigningScope, UNSIGNED_PAYLOAD,
+};
+use minikv_model::auth::{canonical, claim};
+use minikv_model::object::bucket_settings::{BucketSettings, ObjectSettings};
+use minikv_model::object::checksum::{Algorithm, Claims};
+use minikv_model::object::compression::{BLOCK, Codec, CompressedStretch, Tables};
+use minikv_model::object::conditions::{EtagList, ReadConditions};
+use minikv_model::object::copy_plan::source_range;
+use minikv_model::object::cors::{self, CorsRule};
+use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::import::ImportRequest;
+use minikv_model::object::record::{ListedRecord, ObjectRecord, PartRecord, UploadRecord};
+use minikv_model::object::tags::{Tagged, Tags};
+use minikv_model::object::token::{ListingScope, TokenKey};
+use minikv_model::object::{attributes, dates, metadata};
+use minikv_s3::aws_chunked::Decoder;
+use minikv_s3::copy_source::SourceName;
+use minikv_s3::form_body::{MultipartForm, boundary};
+use minikv_s3::host::Hosts;
+use minikv_s3::minio_admin::encrypted_body::{Sealed, seal};
+use minikv_s3::request_body::{Leftover, client_body};
+use minikv_s3::{header_rules, inputs, request_xml};
+use minikv_service::ops::VersionName;
+use minikv_service::outbound::xml::{Element, escaped, url_decoded};
+use minikv_service::store::payload::PayloadSource;
 use s3s::dto;
 use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -958,8 +962,8 @@ pub fn records(data: &[u8]) {
 /// Data that the core reads from disk: entries, manifests and the location ledger. Checksums are
 /// verified first, so only a bug, not disk corruption, could produce bad input here.
 pub fn rows(data: &[u8]) {
-    use minikv_core::engine::{location_ledger, manifest};
-    use minikv_core::state::entry;
+    use minikv_state::entry;
+    use minikv_storage::engine::{location_ledger, manifest};
     let bytes = Bytes::copy_from_slice(data);
     if let Ok(frame) = entry::decode(&bytes) {
         let payload = &data[frame.payload.start as usize..frame.payload.end as usize];
@@ -1005,7 +1009,7 @@ fn label_file(magic: &[u8; 8], body: &[u8]) -> Vec<u8> {
 
 /// The label of a drive, as a whole file and as its body.
 pub fn drive_label(data: &[u8]) {
-    use minikv_core::drive::DriveContents;
+    use minikv_storage::drive::DriveContents;
     for file in [data, &label_file(b"minikvDL", data)] {
         match DriveContents::of_label(file) {
             DriveContents::Empty => panic!("a drive with a label would be formatted"),
@@ -1017,7 +1021,7 @@ pub fn drive_label(data: &[u8]) {
 
 /// The label of a mirrored data directory, as a whole file and as its body.
 pub fn mirror_label(data: &[u8]) {
-    use minikv_core::mirror::reencode_label;
+    use minikv_storage::mirror::reencode_label;
     for file in [data, &label_file(b"minikvMR", data)] {
         if let Some(again) = reencode_label(file) {
             assert_eq!(reencode_label(&again), Some(again));
@@ -1029,8 +1033,8 @@ pub fn mirror_label(data: &[u8]) {
 pub fn fragment_name(data: &[u8]) {
     use std::path::Path;
 
-    use minikv_core::drive::FragmentName;
-    use minikv_core::ids::VShard;
+    use minikv_base::ids::VShard;
+    use minikv_storage::drive::FragmentName;
     if let Some(name) = FragmentName::parse(VShard(0x2a), text(data)) {
         let path = name.path(Path::new("/drive"));
         assert_eq!(path.parent(), Some(Path::new("/drive/fragments/2a")));
@@ -1040,7 +1044,7 @@ pub fn fragment_name(data: &[u8]) {
 
 /// The trailer of a fragment, as it is stored and as its message.
 pub fn fragment_trailer(data: &[u8]) {
-    use minikv_core::drive::PackTrailer;
+    use minikv_storage::drive::PackTrailer;
     let (len, format) = ((data.len() as u32).to_be_bytes(), 1u32.to_be_bytes());
     let mut framed = with_crc32c([data, &len, &format].concat());
     framed.extend_from_slice(b"minikvFR");

@@ -35,4 +35,4 @@ jobs:
       - uses: actions/checkout@v4
       - run: .ci/install-rust
       - run: cargo test --locked --lib -p minikv-base -p minikv-storage -p minikv-state -p minikv-node -p minikv-model -p minikv-config -- --include-ignored --skip log::tests::figures
-      - run: cargo build --locked && tests/smoke.sh target/debug/minikv
+      - run: cargo build --locked && tests/scripts/smoke.sh target/debug/minikv

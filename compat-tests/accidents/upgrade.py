@@ -4,7 +4,7 @@ The first node is also rolled back once. After each restart the clients pause, s
 different releases must become idle together, and wake each other.
 
 A standby of the earlier release follows the cluster through every stage, and is then upgraded and
-promoted. A release that predates standbys must instead leave a standby's directory intact.
+promoted.
 """
 
 import argparse
@@ -139,7 +139,7 @@ def spread_leaders(node: Node) -> bool:
     return len({group.get("leader") for group in node.report("cluster")["groups"]} - {None}) == 3
 
 
-def upgrade_nodes(lab: Lab, clients: Clients, binary: str, after_restart: Callable[[], object] = lambda: None) -> None:
+def upgrade_nodes(lab: Lab, clients: Clients, binary: str, after_restart: Callable[[], object]) -> None:
     first, second, third = clients.nodes
     for node, build in (first, binary), (first, lab.binary), (first, binary), (second, binary), (third, binary):
         with clients.running():
@@ -186,39 +186,14 @@ def upgrade_with_a_standby(lab: Lab, clients: Clients, binary: str) -> None:
     print("ok: the promoted standby has every write")
 
 
-def earlier_release_rejects_a_standby(lab: Lab, binary: str) -> None:
-    standby = Standby(lab, lab.nodes[0])
-    node = standby.node
-    node.binary = binary
-    standby.update()
-    files = {path: path.stat().st_mtime_ns for path in standby.dir.rglob("*")}
-    node.binary = lab.binary
-    for options in [], ["--advertise-addr", node.rpc]:
-        node.launch(*options)
-        assert not node.becomes_ready(60) and not node.is_running()
-    assert files == {path: path.stat().st_mtime_ns for path in files}
-    for other in lab.nodes:
-        other.kill()
-    node.binary = binary
-    standby.take_over().stop()
-    node.start("--advertise-addr", node.rpc)
-
-
 def main() -> None:
     parser = argparse.ArgumentParser("python3 -m accidents.upgrade", description=__doc__)
     parser.add_argument("earlier", type=os.path.abspath, help="the binary of an earlier release")
     parser.add_argument("binary", type=os.path.abspath)
-    parser.add_argument("--predates-standbys", action="store_true", help="the earlier release is older than 0.5")
     options = parser.parse_args()
     isolate()
     with Lab(options.earlier) as lab:
-        clients = Clients(lab.cluster(3))
-        if options.predates_standbys:
-            upgrade_nodes(lab, clients, options.binary)
-            finalize(clients)
-            earlier_release_rejects_a_standby(lab, options.binary)
-        else:
-            upgrade_with_a_standby(lab, clients, options.binary)
+        upgrade_with_a_standby(lab, Clients(lab.cluster(3)), options.binary)
 
 
 if __name__ == "__main__":

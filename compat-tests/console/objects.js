@@ -54,19 +54,32 @@ await test("a name with U+202E cannot hide its extension", async () => {
   assert.equal(await content("files/mail\u202e/invoice\u202etxt.exe"), undefined);
 });
 
-await test("text is previewed in UTF-16, Windows-1252, a declared charset, and UTF-8 that is cut in a character", async () => {
+await test("text is previewed in UTF-16, a declared charset, and UTF-8 that is cut in a character", async () => {
   const text = "Grüße für 5 €";
   for (const [name, data, expected = text, charset = ""] of [
     ["le", Buffer.from(`\ufeff${text}`, "utf16le")],
     ["be", Buffer.from(`\ufeff${text}`, "utf16le").swap16()],
-    ["unmarked", Buffer.from(text, "utf16le")],
-    ["windows", Buffer.from("Grüße für 5 \x80", "latin1")],
+    ["unmarked", Buffer.from(text, "utf16le"), text, "; charset=utf-16le"],
+    ["marked", `\ufeff${text}`, text, "; charset=windows-1251"],
+    ["windows", Buffer.from("Grüße für 5 \x80", "latin1"), text, "; charset=windows-1252"],
     ["declared", [0xc4, 0xe0], "Да", "; charset=windows-1251"],
     ["long", "€".repeat(30_000), "€".repeat(21_845)],
   ]) {
     await s3("PUT", `files/text/${name}`, data, { "content-type": `text/plain${charset}` });
     await visit(`buckets/files/text/?object=${name}`);
     assert.equal(await page.locator("pre.preview").textContent(), expected, name);
+    assert.equal(await page.getByText("name its charset").count(), 0, name);
+  }
+});
+
+await test("the preview of text in an undeclared encoding says how to declare it", async () => {
+  for (const [name, data] of [
+    ["latin", Buffer.from("Grüße", "latin1")],
+    ["wide", Buffer.from("Hello", "utf16le")],
+  ]) {
+    await s3("PUT", `files/text/${name}`, data, { "content-type": "text/plain" });
+    await visit(`buckets/files/text/?object=${name}`);
+    await sees("name its charset in Content-Type");
   }
 });
 

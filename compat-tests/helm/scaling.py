@@ -180,7 +180,7 @@ def released_pod_grows_in_one_upgrade() -> None:
         verify(s3, 0)
 
 
-def deadlocked_release_recovers_without_lookup() -> None:
+def growing_release_upgrades_without_lookup() -> None:
     assert "not checked" in check_without_lookup(3, "image.tag=new", "Complete")
     run("kubectl create secret generic store-minikv-root --from-literal access-key=admin --from-literal secret-key=a-secret-of-this-test")
     values = "rootCredentials.existingSecret=store-minikv-root"
@@ -211,7 +211,7 @@ TESTS: list[Callable[[], None]] = [
     scales_both_ways,
     scales_with_drives_and_tls,
     released_pod_grows_in_one_upgrade,
-    deadlocked_release_recovers_without_lookup,
+    growing_release_upgrades_without_lookup,
     released_cluster_upgrades_and_its_volumes_grow,
 ]
 

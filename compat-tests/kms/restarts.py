@@ -43,7 +43,8 @@ def unusable_secret_id_is_reported_and_a_limited_one_is_not_spent(lab: Lab) -> N
     twice.warns(f"{ROLE}/secret-id/lookup")
     twice.restart(twice.environment).reads("object")
     issue(lab, login, "destroyed")
-    destroyed.recovers()
+    # It has logged in with the new ID, which it can no longer look up.
+    destroyed.warns(f"{ROLE}/secret-id/lookup")
     destroyed.reads("object")
 
 

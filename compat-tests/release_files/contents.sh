@@ -20,7 +20,7 @@ tar -xf "$binary.tar.gz" --strip-components 1
 dpkg-deb -x "$release"/minikv_*.deb deb
 cmp "$binary" minikv
 cmp "$binary" deb/usr/bin/minikv
-"$here/../../tests/smoke.sh" "$work/minikv" >smoke.log 2>&1 || { cat smoke.log >&2; false; }
+"$here/../../tests/scripts/smoke.sh" "$work/minikv" >smoke.log 2>&1 || { cat smoke.log >&2; false; }
 say "the tarball and the package have the same binary, which keeps objects after a kill"
 
 for suffix in -shell ""; do

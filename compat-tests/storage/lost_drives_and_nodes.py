@@ -2,12 +2,9 @@
 
   lost_drives_and_nodes.py BINARY                      one node with six drives, and three nodes with three drives each
   lost_drives_and_nodes.py BINARY --every-pair         wipes all 15 pairs of the six drives instead of three pairs
-  lost_drives_and_nodes.py BINARY --earlier BINARY     also upgrades a cluster of an earlier version under load, and gives it drives
-  lost_drives_and_nodes.py BINARY --packing BINARY     also upgrades a cluster that has drives but no direct writes, under large uploads
 """
 
 import argparse
-import base64
 import filecmp
 import itertools
 import json
@@ -17,16 +14,9 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import threading
 import time
-import urllib.request
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
-
-import boto3
-from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError
 
 from harness import Server, until
 
@@ -65,12 +55,6 @@ class Node(Server):
         done = self.run(topic, "status", "--json")
         assert done.stdout, done.stderr
         return json.loads(done.stdout)
-
-    def metric(self, name):
-        headers = {"Authorization": "Basic " + base64.b64encode(f"{ACCESS}:{SECRET}".encode()).decode()}
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(urllib.request.Request(f"http://{self.http}/metrics", headers=headers), timeout=30) as response:
-            return sum(float(line.split()[-1]) for line in response.read().decode().splitlines() if line.startswith(name))
 
     def aws(self, *arguments):
         line = [Path(sys.executable).with_name("aws"), "--endpoint-url", f"http://{self.s3}", "s3", *arguments]
@@ -149,18 +133,18 @@ def one_node_survives_any_two_wiped_drives(stack, home, options):
     node.command("verify", "--deep")
 
 
-def start_cluster(stack, home, binary, with_drives):
+def start_cluster(stack, home, binary):
     nodes = [Node(stack, home, f"node-{number}") for number in (1, 2, 3)]
     for node in nodes:
         joining = () if node is nodes[0] else ("--join", nodes[0].invitation())
-        node.start_in_cluster(binary, *joining, *(node.drives() if with_drives else ()))
+        node.start_in_cluster(binary, *joining, *node.drives())
     nodes[0].wait_for_three_replicas()
     nodes[0].aws("mb", "s3://files")
     return nodes
 
 
 def cluster_survives_a_lost_node_again_after_replacing_it(stack, home, options):
-    first, second, third = start_cluster(stack, home, options.binary, with_drives=True)
+    first, second, third = start_cluster(stack, home, options.binary)
     first.wait_for_full_redundancy(9)
     first.upload("packed", SIZES * 2)
     first.command("drive", "flush")
@@ -181,116 +165,13 @@ def cluster_survives_a_lost_node_again_after_replacing_it(stack, home, options):
     new.read_back()
 
 
-def work(nodes, name, done, largest=100_000):
-    """Writes and reads 20 keys until `done` is set, trying the next node after a failure. Returns the numbers of requests and retries."""
-    config = Config(retries={"total_max_attempts": 1}, proxies={}, read_timeout=30)
-    session = boto3.Session(ACCESS, SECRET, region_name="us-east-1")
-    clients = itertools.cycle([session.client("s3", endpoint_url=f"http://{node.s3}", config=config) for node in nodes])
-    values, chance, counts = {}, random.Random(name), [0, 0]
-
-    def call(request, *arguments):
-        counts[0] += 1
-        for attempt in itertools.count():
-            try:
-                return request(next(clients), *arguments)
-            except (BotoCoreError, ClientError) as error:
-                is_final = isinstance(error, ClientError) and error.response["ResponseMetadata"]["HTTPStatusCode"] < 500
-                if is_final or attempt == 4:
-                    raise
-                counts[1] += 1
-                time.sleep(0.2 * 2**attempt)
-
-    def check(key):
-        assert call(lambda s3, key: s3.get_object(Bucket="load", Key=key)["Body"].read(), key) == values[key], key
-
-    while not done.wait(0.05):
-        key = f"{name}-{chance.randrange(20)}"
-        if key in values:
-            check(key)
-        values[key] = chance.randbytes(chance.choices([100, 5000, largest], [5, 4, 1])[0])
-        call(lambda s3, key: s3.put_object(Bucket="load", Key=key, Body=values[key]), key)
-    for key in values:
-        check(key)
-    return counts
-
-
-def earlier_cluster_is_upgraded_and_shrinks_while_clients_work(stack, home, options):
-    nodes = start_cluster(stack, home, options.earlier, with_drives=False)
-    sizes = SIZES + [32 * MIB] * 24
-    nodes[0].upload("earlier", sizes)
-    nodes[0].aws("mb", "s3://load")
-
-    def overhead():
-        # `du` fails if a file is deleted meanwhile, but still prints the total.
-        paths = [*home.glob("node-?/log/blob-*"), *home.glob("node-?-drive-?")]
-        total = subprocess.run(["du", "-sck", *paths], capture_output=True, text=True, check=False).stdout.split()[-2]
-        return int(total) * 1024 / sum(sizes)
-
-    before, done = overhead(), threading.Event()
-    assert before > 2.95
-    with ThreadPoolExecutor(3) as pool:
-        clients = [pool.submit(work, nodes, name, done) for name in "abc"]
-        try:
-            for node in nodes:
-                time.sleep(3)
-                node.stop()
-                node.start_in_cluster(options.binary, *node.drives())
-                node.wait_for_three_replicas()
-            nodes[0].command("cluster", "upgrade")
-            nodes[0].wait_for_full_redundancy(9)
-            nodes[0].command("drive", "flush")
-            until("the loose copies are gone", lambda: overhead() < 1.6, 600)
-        finally:
-            done.set()
-            print(f"  {before:.2f} bytes on disk per byte stored before, {overhead():.2f} after")
-        requests, retries = map(sum, zip(*(client.result() for client in clients), strict=True))
-    print(f"  {requests} requests, {retries} retries, none failed")
-    nodes[0].kill()
-    nodes[1].read_back()
-
-
-def cluster_with_drives_is_upgraded_to_direct_writes_while_clients_work(stack, home, options):
-    nodes, done = start_cluster(stack, home, options.packing, with_drives=True), threading.Event()
-    nodes[0].wait_for_full_redundancy(9)
-    nodes[0].upload("packed", SIZES)
-    nodes[0].command("drive", "flush")
-    nodes[0].aws("mb", "s3://load")
-
-    def direct_bytes():
-        return [node.metric("minikv_erasure_direct_bytes_total") for node in nodes]
-
-    with ThreadPoolExecutor(3) as pool:
-        clients = [pool.submit(work, nodes, name, done, 6 * MIB) for name in "abc"]
-        try:
-            for node in nodes:
-                time.sleep(10)
-                node.stop()
-                node.start_in_cluster(options.binary, *node.drives())
-                node.wait_for_three_replicas()
-                node.wait_for_full_redundancy(9)
-            assert not any(direct_bytes())
-            nodes[0].command("cluster", "upgrade")
-            until("every node writes to the drives", lambda: all(direct_bytes()))
-        finally:
-            done.set()
-        requests, retries = map(sum, zip(*(client.result() for client in clients), strict=True))
-    print(f"  {requests} requests, {retries} retries, none failed")
-    nodes[0].upload("direct", SIZES)
-    nodes[0].kill()
-    nodes[1].read_back()
-
-
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--every-pair", action="store_true")
-    parser.add_argument("--earlier", type=os.path.abspath)
-    parser.add_argument("--packing", type=os.path.abspath)
     parser.add_argument("--only", metavar="WORD", default="", help="run only the tests whose name contains WORD")
     options = parser.parse_args()
     tests = [one_node_survives_any_two_wiped_drives, cluster_survives_a_lost_node_again_after_replacing_it]
-    tests += [earlier_cluster_is_upgraded_and_shrinks_while_clients_work] if options.earlier else []
-    tests += [cluster_with_drives_is_upgraded_to_direct_writes_while_clients_work] if options.packing else []
     tests = [test for test in tests if options.only in test.__name__]
     for test in tests:
         with tempfile.TemporaryDirectory(prefix="minikv-drives.") as name, ExitStack() as stack:

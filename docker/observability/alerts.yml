@@ -228,4 +228,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value | humanize1024 }}B of objects are waiting to be packed, and nothing has been packed for 6 hours"
-          description: "The data stays in the data directories until they are full. Run `minikv doctor` to see why."
+          description: "The data stays in the data directories until they are full. Run `minikv status` to see why."

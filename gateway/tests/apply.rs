@@ -439,3 +439,71 @@ fn restrictions_are_applied_before_grants() {
     );
     assert_eq!(cli(dir, "apply state"), "no changes\n");
 }
+
+/// Allows writes below each `allowed` prefix of `demo`, except below the `denied` ones.
+fn write_policy(name: &str, allowed: &[&str], denied: &[&str]) -> Value {
+    let statement = |effect: &str, prefixes: &[&str]| {
+        let resources =
+            Vec::from_iter(prefixes.iter().map(|it| format!("arn:aws:s3:::demo/{it}*")));
+        json!({ "Effect": effect, "Action": "s3:PutObject", "Resource": resources })
+    };
+    let statements = [statement("Allow", allowed), statement("Deny", denied)];
+    json!({ "name": name, "document": json!({ "Statement": statements }).to_string() })
+}
+
+#[test]
+fn changes_that_grant_and_restrict_never_widen_or_interrupt_access() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start(dir, &[]);
+    // Each policy denies what the other allows, so a mix of the two states allows `one` or `two`.
+    let state = |one: &str, other: &str| {
+        let fence = json!({ "Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": format!("arn:aws:s3:::demo/{one}-x") });
+        json!({
+            "buckets": [{ "name": "demo", "policy": json!({ "Statement": fence }).to_string() }],
+            "policies": [
+                write_policy("first", &[one, "always"], &[other]),
+                write_policy("second", &[other], &[one]),
+            ],
+            "users": [{ "name": "app", "policies": ["first", "second"] }],
+            "keys": [{ "access-key": "APP", "user": "app", "secret": SECRET }],
+        })
+        .to_string()
+    };
+    let states = [state("one", "two"), state("two", "one")];
+    apply(dir, &states[0]);
+    std::thread::scope(|scope| {
+        let runs = scope.spawn(|| {
+            for state in states.iter().cycle().skip(1).take(20) {
+                let output = apply(dir, state);
+                assert!(output.ends_with("0 created, 3 updated\n"), "{output}");
+                assert!(!output.contains("2012-10-17"), "an interim state: {output}");
+            }
+        });
+        while !runs.is_finished() {
+            for (name, expected) in [("one", false), ("two", false), ("always", true)] {
+                let may = crate::groups::may_write(&server, &key("APP"), name);
+                assert_eq!(may, expected, "{name}");
+            }
+        }
+    });
+    assert_eq!(apply(dir, &states[0]), "no changes\n");
+}
+
+#[test]
+fn changes_that_cannot_be_ordered_safely_are_rejected() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start(dir, &[]);
+    let before = json!({
+        "policies": [write_policy("p", &[""], &["a"]), write_policy("q", &[""], &["b"])],
+        "groups": [{ "name": "one" }, { "name": "two" }],
+        "users": [{ "name": "ann", "groups": ["one", "two"] }],
+    });
+    apply(dir, &before.to_string());
+    let after = "groups = [{ name = 'one', policies = ['p'] }, { name = 'two', policies = ['q'] }]";
+    write(dir, after);
+    rejected(dir, "apply state", "user ann could have more access");
+    apply(dir, "users = [{ name = 'ann', groups = ['one'] }]");
+    apply(dir, after);
+}

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
+use minikv_model::auth::signature_v4::{EMPTY_SHA256, Signer};
 use minikv_tests::Poller;
 use process::{Server, fails, ok, run, text};
 use serde_json::{Value, json};

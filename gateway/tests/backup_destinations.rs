@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use minikv_core::skipped;
+use minikv_base::skipped;
 use minikv_tests::Poller;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -551,7 +551,9 @@ fn pruning_frees_expired_files_under_delete_markers_but_not_those_of_another_sto
     }
     back_up(&other, &vault.url(), 4);
     assert!(back_up(&other, &vault.url(), 5).contains("another store"));
-    assert_eq!(versions().matches("<IsLatest>false").count(), keys.len());
+    // Only the newest backup's name was replaced.
+    let hidden = versions().matches("<IsLatest>false").count();
+    assert_eq!(hidden, keys.len() - 1);
 }
 
 #[test]

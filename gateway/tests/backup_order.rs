@@ -134,6 +134,7 @@ fn restore_asks_for_a_name_if_earlier_releases_left_the_order_unknown() {
     let first = store.back_up("old");
     let second = store.back_up("new");
     store.remove_order(&second);
+    fs::remove_dir_all(store.path("vault/newest")).unwrap();
     fs::remove_dir_all(store.path("vault/data").join(&second)).unwrap();
     let second = store.change_date(&second, 2001);
     // As after `--full`, it reuses no file of the first backup.
@@ -175,10 +176,18 @@ fn deleted_newest_backup_is_noticed_with_and_without_the_server() {
         is_noticed(&store, "export demo out --backup vault");
         store.json(&format!("restore vault --data-dir copy --name {first}"));
 
-        // Without its data, only the server knows of it.
         let manifest = store.manifest(&second);
         let folder = manifest.ancestors().nth(2).unwrap();
         fs::remove_dir_all(folder.join("data").join(&second)).unwrap();
+        is_noticed(&store, "backup vault --verify --data-dir none");
+        is_noticed(&store, "restore vault --data-dir other");
+        is_noticed(&store, "export demo out --backup vault");
+        let accepted = store.json("restore vault --data-dir other --accept-loss");
+        assert_eq!(accepted["name"], first);
+
+        // Once its name is unreadable too, only the server knows of it.
+        fs::write(folder.join("newest/name.zst"), "damaged").unwrap();
+        store.json("export demo out --backup vault");
         is_noticed(&store, "backup vault --verify");
         assert_eq!(store.json("backup vault")["verified"], true);
         store.json("backup vault --verify --data-dir none");

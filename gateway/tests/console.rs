@@ -363,7 +363,7 @@ fn keys_created_in_the_console_last_as_long_as_requested() {
     let later = expires(&short).unwrap();
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let tomorrow = now.unwrap().as_millis() as u64 + 86_400_000;
-    let tomorrow = minikv::object::dates::rfc3339(tomorrow);
+    let tomorrow = minikv_model::object::dates::rfc3339(tomorrow);
     assert!(later > tomorrow, "{later}");
 
     // A token issued to a program cannot create anything that outlives it, and a session's token

@@ -1,7 +1,7 @@
 //! A full disk: nothing acknowledged is lost, deletes work, and writes work again without a restart.
 //!
 //! The test needs a small file system. As root, it mounts a tmpfs in its own mount namespace and
-//! reruns itself there. Otherwise it is reported as skipped. `tests/disk_full.sh [SIZE]` does the
+//! reruns itself there. Otherwise it is reported as skipped. `tests/scripts/disk_full.sh [SIZE]` does the
 //! same at full size, and also requires root. `MINIKV_FULL_DIR` selects the file system, and
 //! `MINIKV_FULL_ROUNDS` sets how many times it is filled.
 

@@ -158,6 +158,33 @@ fn export_replaces_only_files_of_the_same_store_and_bucket() {
 }
 
 #[test]
+fn export_does_not_replace_the_files_of_another_tenants_bucket_with_the_same_name() {
+    let stores = TwoStores::start();
+    let [ann, bob] = ["ann", "bob"].map(|tenant| {
+        stores.run("one", &format!("tenant create {tenant} --own-names"));
+        stores.run(
+            "one",
+            &format!("user create app --tenant {tenant} --policy readwrite"),
+        );
+        let key = stores.run(
+            "one",
+            &format!("access-key create --user app --tenant {tenant} --json"),
+        );
+        let key: serde_json::Value = serde_json::from_str(&key).unwrap();
+        let [access, secret] = ["access_key", "secret_key"].map(|name| key[name].as_str().unwrap());
+        let flags = format!("--access-key={access} --secret-key={secret}");
+        stores.run("one", &format!("bucket create data {flags}"));
+        stores.put("one", &format!("{tenant}:data/report"), tenant);
+        format!("export data out {flags}")
+    });
+    stores.run("one", &ann);
+    stores.refuses("one", &bob, "another store or bucket");
+    stores.put("one", "ann:data/report", "changed");
+    stores.run("one", "export ann:data out");
+    assert_eq!(stores.exported("report"), "changed");
+}
+
+#[test]
 fn tenant_export_does_not_share_a_directory_with_another_store() {
     const EXPORT: &str = "tenant export acme out";
     let stores = TwoStores::start();

@@ -6,10 +6,10 @@ use std::process::Output;
 
 use cluster::Cluster;
 use http::Method;
-use minikv::auth::policy::builtin;
-use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
-use minikv::http::actions::Permission;
-use minikv::http::routes::ROUTES;
+use minikv_admin::actions::Permission;
+use minikv_admin::routes::ROUTES;
+use minikv_model::auth::policy::builtin;
+use minikv_model::auth::signature_v4::{EMPTY_SHA256, Signer};
 use minikv_tests::Poller;
 use process::{Server, fails, ok, run, text};
 use serde_json::Value;

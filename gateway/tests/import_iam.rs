@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::apply::{SECRET, key};
 use crate::groups::{cli, may_write, rejected};
-use crate::process::Server;
 use crate::process::signed::Key;
+use crate::process::{Server, minikv, text};
 
 pub fn write_archive(dir: &Path, files: &Value) {
     let mut zip = zip::ZipWriter::new(std::fs::File::create(dir.join("iam.zip")).unwrap());
@@ -124,4 +124,32 @@ fn import_fails_while_a_user_that_minio_removed_is_active() {
     cli(dir, "import --iam iam.zip --keep-iam");
     cli(dir, "user disable bob");
     cli(dir, "import --iam iam.zip");
+}
+
+#[test]
+fn secret_keys_cross_plain_http_only_with_consent() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start_node(dir, &[]);
+    // It is invalid, so that the import ends before it connects.
+    std::fs::write(dir.join("iam.zip"), "text").unwrap();
+    let root = Key::of_root(dir);
+    let (access, secret) = (&root.access_key, &root.secret_key);
+    let remote = "http://store.invalid:9000";
+    for line in [
+        format!("--from {remote} --from-access-key {access} --from-secret-key {secret}"),
+        format!(
+            "iam.zip --endpoint {remote} --http-endpoint {remote} --access-key {access} --secret-key {secret}"
+        ),
+    ] {
+        for (consent, is_refused) in [("", true), ("--allow-plaintext", false)] {
+            let line = format!("import --iam {line} {consent}");
+            let mut command = minikv(dir, &Vec::from_iter(line.split_whitespace()));
+            // The test's own server receives the requests for the source.
+            command.env("HTTP_PROXY", format!("http://{}", server.http));
+            let errors = text(&command.output().unwrap().stderr);
+            assert_eq!(errors.contains("plain text"), is_refused, "{errors}");
+            assert!(!errors.contains("unexpected argument"), "{errors}");
+        }
+    }
 }

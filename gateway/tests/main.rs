@@ -51,7 +51,6 @@ mod process;
 mod quota;
 mod rate_limits;
 mod recover;
-mod release_0_4;
 mod replication;
 mod rewind;
 mod rust_library;

@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use md5::{Digest, Md5};
-use minikv::object::dates::rfc3339;
+use minikv_model::object::dates::rfc3339;
 use minikv_proto::kv::{
     GetRequest, GetResponse, PutRequest, PutResponse, WatchRequest, WatchValuesResponse,
 };

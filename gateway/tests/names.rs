@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
-use minikv::http::routes::ROUTES;
+use minikv_admin::routes::ROUTES;
+use minikv_model::auth::signature_v4::{EMPTY_SHA256, Signer};
 use minikv_tests::Poller;
 use process::{Server, http, ok, run, text};
 use serde_json::Value;
@@ -790,7 +790,7 @@ fn command_line() -> (Vec<String>, Vec<String>) {
             );
         }
     }
-    let mut root = minikv::cli::command();
+    let mut root = minikv_cli::command();
     root.build();
     let (mut lines, mut variables) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
     walk(&root, "minikv", &mut lines, &mut variables);

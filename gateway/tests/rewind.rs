@@ -42,7 +42,7 @@ fn make_history(dir: &Path, server: &Server) -> String {
     send("PUT", "a/changed", "new");
     send("PUT", "a/added", "new");
     send("DELETE", "b/deleted", "");
-    minikv::object::dates::rfc3339(then.as_millis() as u64)
+    minikv_model::object::dates::rfc3339(then.as_millis() as u64)
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn rewind_removes_a_later_ttl_and_keeps_an_earlier_one() {
     let then = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let to = format!(
         "--to {}",
-        minikv::object::dates::rfc3339(then.as_millis() as u64)
+        minikv_model::object::dates::rfc3339(then.as_millis() as u64)
     );
     std::thread::sleep(Duration::from_millis(5));
     for (folder, moment) in [("snapshot", "--snapshot good"), ("time", to.as_str())] {

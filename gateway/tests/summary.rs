@@ -64,3 +64,19 @@ fn public_metrics_name_no_bucket() {
     assert_has(&proxied, "minikv_store_nodes_down");
     assert!(!proxied.contains("payroll"), "{proxied}");
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn store_on_tmpfs_serves_but_is_not_healthy() {
+    let home = tempfile::tempdir_in("/dev/shm").unwrap();
+    let dir = home.path();
+    let variables = [
+        ("MINIKV_TEST_ANY_FILE_SYSTEM", ""),
+        ("MINIKV_STORE_SEGMENT_MIB", "1"),
+    ];
+    let _server = crate::process::Server::spawn(dir, &[], &variables).unwrap();
+    crate::groups::cli(dir, "health");
+    let status = crate::process::text(&crate::process::run(dir, &["status"]).stdout);
+    assert!(status.contains("its data is lost at a reboot"), "{status}");
+    assert!(!status.contains("healthy"), "{status}");
+}

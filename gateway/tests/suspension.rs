@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use minikv::http::routes::ROUTES;
+use minikv_admin::routes::ROUTES;
 use minikv_tests::s3::elements;
 use serde_json::{Value, json};
 

@@ -19,7 +19,7 @@ fn write_pair(dir: &std::path::Path, name: &str) -> String {
 /// Writes a chain whose certificates are valid between these days, counted from today. Only the
 /// dates matter, so each certificate is self-signed.
 fn write_chain(dir: &std::path::Path, days: &[(i64, i64)]) {
-    let now = minikv::serve::tls::renew::now();
+    let now = minikv_server::tls::renew::now();
     let at = |day: i64| {
         let seconds = now.checked_add_signed(day * 86_400).unwrap();
         rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds)

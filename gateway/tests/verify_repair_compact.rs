@@ -245,7 +245,9 @@ fn doctor_checks_a_server_and_leaves_nothing_behind() {
     let dir = dir.path();
     let server = Server::start_node(dir, &[]);
     let said = ok(dir, &["doctor"]);
-    for name in ["room", "fsync", "files", "server", "clocks", "objects"] {
+    for name in [
+        "room", "fsync", "files", "server", "clocks", "objects", "backups",
+    ] {
         assert!(said.contains(&format!("  {name}")), "{name}: {said}");
     }
     assert!(!said.contains("https"), "{said}");

@@ -50,7 +50,7 @@ pub(crate) async fn accept(
     let handshakes = Arc::new(Semaphore::new(descriptors::share(MAX_HANDSHAKES, 16)));
     let strangers = Arc::new(Semaphore::new(MAX_STRANGERS));
     loop {
-        let Ok(place) = handshakes.clone().acquire_owned().await else {
+        let Ok(slot) = handshakes.clone().acquire_owned().await else {
             return;
         };
         let (stream, address) = match listener.accept().await {
@@ -68,19 +68,26 @@ pub(crate) async fn accept(
             let Some(stream) = handshake(&accepting, stream).await else {
                 return;
             };
-            drop(place);
+            drop(slot);
             let chain = tls::shown(stream.get_ref().1.peer_certificates());
             let identified = accepting.identify(&chain);
             if let Err(UntrustedPeer::OtherAuthority { node } | UntrustedPeer::Clock { node }) =
                 identified
                 && !NodeId(node).is_gateway()
+                // A starting node probes its own previous address.
+                && node != accepting.node
             {
-                *accepting.unverified_member.lock() = Some((node, address.ip().to_canonical()));
+                let callers = &mut *accepting.rejected_callers.lock();
+                let last = match identified {
+                    Err(UntrustedPeer::Clock { .. }) => &mut callers.certified,
+                    _ => &mut callers.unverified,
+                };
+                *last = Some((node, address.ip().to_canonical()));
             }
-            let place = match identified.is_ok() {
+            let slot = match identified.is_ok() {
                 true => None,
                 false => match strangers.try_acquire_owned() {
-                    Ok(place) => Some(place),
+                    Ok(slot) => Some(slot),
                     Err(_) => return,
                 },
             };
@@ -90,7 +97,7 @@ pub(crate) async fn accept(
                 admission,
                 chain,
                 socket: socket.clone(),
-                place,
+                slot,
             });
             socket.run_until_cancelled(caller.serve(stream)).await;
         });
@@ -120,7 +127,7 @@ struct InboundConnection {
     chain: Vec<CertificateDer<'static>>,
     socket: CancellationToken,
     /// Held only by non-members.
-    place: Option<OwnedSemaphorePermit>,
+    slot: Option<OwnedSemaphorePermit>,
 }
 
 impl InboundConnection {
@@ -135,7 +142,7 @@ impl InboundConnection {
             .serve_connection(TokioIo::new(stream), service);
         let too_long = async {
             clock::sleep(STRANGER_TIMEOUT).await;
-            if self.place.is_none() {
+            if self.slot.is_none() {
                 pending::<()>().await;
             }
         };

@@ -61,6 +61,8 @@ pub(crate) enum DialError {
     Stranger(#[from] UntrustedPeer),
     #[error("rejects this node: {0}")]
     Refused(String),
+    #[error("rejects this node: {}", UntrustedPeer::Removed { node: *.0 })]
+    Removed(u64),
     #[error("dropped the connection: {0}")]
     Broken(String),
 }
@@ -93,7 +95,7 @@ pub(crate) async fn dial(shared: Arc<Shared>, peer: Arc<Peer>) {
             let text = format!("node {} at {address} {error}", peer.node);
             // A peer without an address was removed during the attempt.
             let is_expected = address.is_empty() || matches!(error, DialError::Replaced(_));
-            if peer.failed(&text) && !is_expected {
+            if peer.failed(&text, matches!(error, DialError::Removed(_))) && !is_expected {
                 tracing::warn!(node = peer.node, "{text}");
                 let is_refused = matches!(&error, DialError::Unreachable(cause) if cause.kind() == io::ErrorKind::ConnectionRefused);
                 if is_refused && !peer.queue(TrafficClass::Urgent).is_connected() {
@@ -161,7 +163,10 @@ async fn connect_lane(
         Body::new(outgoing),
         MAX_MESSAGE + grpc::FRAME_OVERHEAD,
     );
+    // The protocol has no code for a removal. Every release reports it with this text.
+    let removed = UntrustedPeer::Removed { node: shared.node }.to_string();
     let refused = |status: tonic::Status| match status.code() {
+        Code::PermissionDenied if status.message() == removed => DialError::Removed(shared.node),
         Code::PermissionDenied | Code::AlreadyExists => DialError::Refused(grpc::cause(&status)),
         _ => DialError::Broken(grpc::cause(&status)),
     };

@@ -52,7 +52,8 @@ pub struct NodeKey {
 
 impl std::fmt::Debug for NodeKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "NodeKey({})", crate::hex(&self.name()[..4]))
+        let name = hex_simd::encode_to_string(&self.name()[..4], hex_simd::AsciiCase::Lower);
+        write!(f, "NodeKey({name})")
     }
 }
 

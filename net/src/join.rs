@@ -38,7 +38,6 @@ pub trait JoinAdmission: Send + Sync {
     fn admit(&self, asked: JoinRequest) -> BoxFuture<'_, Result<JoinReply, NotAdmitted>>;
 
     /// Like `admit`, in place of the node that has this host name.
-    #[doc(hidden)]
     fn admit_in_place_of(
         &self,
         _asked: JoinRequest,
@@ -108,19 +107,8 @@ pub enum JoinError {
 }
 
 /// Sends a join request to the node at `address`. `fingerprint` is that of the cluster's CA, from
-/// the token.
+/// the token. `host` names the node to replace, if any.
 pub async fn ask_to_join(
-    address: &str,
-    fingerprint: &[u8; 32],
-    key: &NodeKey,
-    request: JoinRequest,
-) -> Result<JoinReply, JoinError> {
-    ask_to_join_in_place_of(address, fingerprint, key, request, None).await
-}
-
-/// Like [`ask_to_join`]. `host` names the node to replace.
-#[doc(hidden)]
-pub async fn ask_to_join_in_place_of(
     address: &str,
     fingerprint: &[u8; 32],
     key: &NodeKey,
@@ -154,8 +142,7 @@ pub async fn ask_to_join_in_place_of(
         secret: request.secret,
         zone: request.zone,
         weight: request.weight,
-        // An older node ignores the name, so it must reject the ID.
-        replaces: host.map_or(request.replaces, |_| u64::MAX),
+        replaces: request.replaces,
         replaces_host: host.unwrap_or_default().to_owned(),
         address: request.address,
         wall_ms: clock::wall_ms(),

@@ -29,7 +29,6 @@ mod join;
 mod peer;
 mod queue;
 mod relay;
-mod release_0_3;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -51,13 +50,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use connection::{Connection, Role};
-#[doc(hidden)]
 pub use deframer::Deframer;
 use futures::future::BoxFuture;
 pub use identity::{Authority, CERTIFICATE_DAYS, NodeKey};
 use inbox::Inbox;
-#[doc(hidden)]
-pub use join::ask_to_join_in_place_of;
 pub use join::{JoinAdmission, JoinError, JoinReply, JoinRequest, NotAdmitted, ask_to_join};
 use minikv_base::env::net::{KnownPeer, Net, NotSent, TrafficClass};
 use minikv_base::env::task::JoinHandle;
@@ -66,8 +62,6 @@ use minikv_base::env::{clock, random, task};
 use parking_lot::{Mutex, RwLock};
 use peer::{Opening, Peer};
 use queue::{EnqueueError, QueuedMessage};
-#[allow(deprecated, reason = "keeps released paths")]
-pub use release_0_3::{Admission, Link, Network};
 use rustls::pki_types::CertificateDer;
 use tls::Tls;
 use tokio::net::TcpListener;
@@ -75,7 +69,7 @@ use tokio_util::sync::CancellationToken;
 use trust::{Trust, UntrustedPeer};
 
 /// The maximum message length. Entries and frames are at most 1 MiB, and some messages carry two.
-pub const MAX_MESSAGE: usize = 4 << 20;
+pub(crate) const MAX_MESSAGE: usize = 4 << 20;
 
 /// Grace period in which a removed node can still find out that it was removed.
 const FAREWELL: Duration = Duration::from_secs(5);
@@ -132,6 +126,15 @@ pub struct ClusterNetwork {
     accepting: Mutex<Option<JoinHandle<()>>>,
 }
 
+/// The last rejected callers whose certificates name a node of this cluster, with their addresses.
+#[derive(Clone, Copy, Default)]
+pub struct RejectedCallers {
+    /// This cluster's CA issued its certificate, which is not valid at this node's time.
+    pub certified: Option<(u64, IpAddr)>,
+    /// Another CA issued its certificate. Anyone can forge one.
+    pub unverified: Option<(u64, IpAddr)>,
+}
+
 /// State shared by all connections.
 pub(crate) struct Shared {
     node: u64,
@@ -142,8 +145,7 @@ pub(crate) struct Shared {
     peers: RwLock<BTreeMap<u64, Arc<Peer>>>,
     inbox: Inbox,
     max_extra_connections: AtomicUsize,
-    /// See `ClusterNetwork::unverified_member`.
-    unverified_member: Mutex<Option<(u64, IpAddr)>>,
+    rejected_callers: Mutex<RejectedCallers>,
     stopped: CancellationToken,
 }
 
@@ -180,7 +182,7 @@ impl ClusterNetwork {
             peers: RwLock::default(),
             inbox: Inbox::default(),
             max_extra_connections: extra::max_extra_connections().into(),
-            unverified_member: Mutex::default(),
+            rejected_callers: Mutex::default(),
             stopped: CancellationToken::new(),
         });
         Ok(Arc::new(ClusterNetwork {
@@ -217,23 +219,13 @@ impl ClusterNetwork {
     }
 
     /// Whether an authenticated peer rejects this node because it was removed from the cluster.
-    #[doc(hidden)]
     pub fn is_removed(&self) -> bool {
         let peers: Vec<Arc<Peer>> = self.shared.peers.read().values().cloned().collect();
-        // Every release reports the removal with this text.
-        let removed = UntrustedPeer::Removed {
-            node: self.shared.node,
-        };
-        let mut errors = peers.iter().filter_map(|peer| peer.link().error);
-        errors.any(|error| {
-            error.ends_with(&dial::DialError::Refused(removed.to_string()).to_string())
-        })
+        peers.iter().any(|peer| peer.reports_removal())
     }
 
-    /// The last caller whose certificate names a node of this cluster, but could not be verified. Anyone
-    /// can forge one.
-    pub fn unverified_member(&self) -> Option<(u64, IpAddr)> {
-        *self.shared.unverified_member.lock()
+    pub fn rejected_callers(&self) -> RejectedCallers {
+        *self.shared.rejected_callers.lock()
     }
 
     /// Closes all connections and the port.
@@ -474,7 +466,7 @@ impl Shared {
         if self.stopped.is_cancelled() || !self.trust.is_still(peer.node, &connection.key) {
             connection.kill();
         }
-        self.tell_reached();
+        self.announce_reached();
         if peer.missing().is_empty() && peer.clear_error() {
             tracing::info!(node = peer.node, "reconnected to node");
         }
@@ -492,7 +484,7 @@ impl Shared {
         if self.stopped.is_cancelled() {
             return;
         }
-        self.tell_reached();
+        self.announce_reached();
         if let Some(error) = error {
             let error = format!("node {}: {error}", peer.node);
             if peer.note_error(&error) {
@@ -531,13 +523,4 @@ async fn forget(shared: Arc<Shared>, node: u64) {
             return;
         }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut hex = String::new();
-    for byte in bytes {
-        // Writing to a `String` cannot fail.
-        let _ = write!(hex, "{byte:02x}");
-    }
-    hex
 }

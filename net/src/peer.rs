@@ -40,6 +40,8 @@ struct State {
     dialed_at: Option<Instant>,
     /// The last connection error. `None` while the peer is connected.
     error: Option<String>,
+    /// Whether the last dial failed because this node was removed from the cluster.
+    reports_removal: bool,
     /// Milliseconds by which the peer's clock is ahead.
     clock_difference: Option<i64>,
     is_clock_apart: bool,
@@ -191,8 +193,9 @@ impl Peer {
     }
 
     /// Drops the messages queued for the peer. Returns whether this error is new.
-    pub(crate) fn failed(&self, error: &str) -> bool {
+    pub(crate) fn failed(&self, error: &str, is_removal: bool) -> bool {
         let mut state = self.state.lock();
+        state.reports_removal = is_removal;
         state.dialing = Dialing::Again;
         drop(state);
         for queue in &self.queues {
@@ -223,7 +226,13 @@ impl Peer {
 
     /// Marks the peer as connected. Returns whether there was an error before.
     pub(crate) fn clear_error(&self) -> bool {
-        self.state.lock().error.take().is_some()
+        let mut state = self.state.lock();
+        state.reports_removal = false;
+        state.error.take().is_some()
+    }
+
+    pub(crate) fn reports_removal(&self) -> bool {
+        self.state.lock().reports_removal
     }
 
     /// Estimates the clock offset from the response to a ping sent at `asked` by this node's clock,

@@ -64,7 +64,7 @@ impl Shared {
     }
 
     /// Sends all peers the list of nodes to which this one is connected.
-    pub(crate) fn tell_reached(&self) {
+    pub(crate) fn announce_reached(&self) {
         // Exclusive, so that no thread sends an older list after a newer one.
         let peers = self.peers.write();
         let reached = peers

@@ -97,7 +97,7 @@ impl JoinAdmission for SecretAdmission {
                 node: 4,
                 data_groups: 8,
                 // Echo the request so that the test can check it.
-                certificate_pem: hex(&asked.public_key),
+                certificate_pem: format!("{:?}", &asked.public_key[..]),
                 peers: vec![(1, asked.address), (2, asked.zone)],
                 ..JoinReply::default()
             }),
@@ -705,20 +705,23 @@ async fn joining_requires_the_right_token() {
         address: "host:9002".to_owned(),
         ..JoinRequest::default()
     };
-    let reply = ask_to_join(&one.address, &fingerprint, &key, request("open"));
+    let reply = ask_to_join(&one.address, &fingerprint, &key, request("open"), None);
     let reply = reply.await.unwrap();
     assert_eq!(
         (reply.cluster, reply.node, reply.data_groups),
         (CLUSTER, 4, 8)
     );
-    assert_eq!(reply.certificate_pem, hex(&key.public_key()));
+    assert_eq!(
+        reply.certificate_pem,
+        format!("{:?}", &key.public_key()[..])
+    );
     let arrived = [(1, "host:9002".to_owned()), (2, "rack 7".to_owned())];
     assert_eq!(reply.peers, arrived);
 
-    let wrong = ask_to_join(&one.address, &fingerprint, &key, request("wrong"));
+    let wrong = ask_to_join(&one.address, &fingerprint, &key, request("wrong"), None);
     let words = wrong.await.unwrap_err().to_string();
     assert!(words.contains("the token has expired"), "{words}");
-    let other = ask_to_join(&one.address, &[9; 32], &key, request("open"));
+    let other = ask_to_join(&one.address, &[9; 32], &key, request("open"), None);
     let words = other.await.unwrap_err().to_string();
     assert!(
         words.contains("different cluster than the token"),

@@ -114,13 +114,17 @@ impl Trust {
             None => {}
         }
         drop(roster);
-        verify(&parsed, &self.authority, now).map_err(|error| match error {
-            webpki::Error::CertExpired { .. } | webpki::Error::CertNotValidYet { .. } => {
-                UntrustedPeer::Clock { node }
-            }
-            _ => UntrustedPeer::OtherAuthority { node },
-        })?;
-        Ok(node)
+        let valid_at = match verify(&parsed, &self.authority, now) {
+            Ok(()) => return Ok(node),
+            Err(webpki::Error::CertExpired { not_after, .. }) => not_after,
+            Err(webpki::Error::CertNotValidYet { not_before, .. }) => not_before,
+            Err(_) => return Err(UntrustedPeer::OtherAuthority { node }),
+        };
+        // The dates are checked before the signature.
+        Err(match verify(&parsed, &self.authority, valid_at.as_secs()) {
+            Ok(()) => UntrustedPeer::Clock { node },
+            Err(_) => UntrustedPeer::OtherAuthority { node },
+        })
     }
 }
 

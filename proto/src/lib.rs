@@ -22,57 +22,49 @@ pub mod peer {
     include!("generated/minikv.peer.rs");
 }
 
-/// Requests between nodes that are not part of the public API.
-#[doc(hidden)]
+/// Requests between nodes.
 #[allow(clippy::all, reason = "generated")]
 pub mod control {
     include!("generated/minikv.control.rs");
 }
 
-/// Rows and commands about packs that are not part of the public API.
-#[doc(hidden)]
+/// Rows and commands about packs.
 #[allow(clippy::all, reason = "generated")]
 pub mod packs {
     include!("generated/minikv.packs.rs");
 }
 
-/// Snapshots of a data directory, which are not part of the public API.
-#[doc(hidden)]
+/// Snapshots of a data directory.
 #[allow(clippy::all, reason = "generated")]
 pub mod snapshot {
     include!("generated/minikv.snapshot.rs");
 }
 
-/// Requests and files of standbys, which are not part of the public API.
-#[doc(hidden)]
+/// Requests and files of standbys.
 #[allow(clippy::all, reason = "generated")]
 pub mod standby {
     include!("generated/minikv.standby.rs");
 }
 
-/// Bucket snapshots, which are not part of the public API.
-#[doc(hidden)]
+/// Bucket snapshots.
 #[allow(clippy::all, reason = "generated")]
 pub mod bucket_snapshot {
     include!("generated/minikv.bucket_snapshot.rs");
 }
 
-/// Appendable packs, which are not part of the public API.
-#[doc(hidden)]
+/// Appendable packs.
 #[allow(clippy::all, reason = "generated")]
 pub mod append {
     include!("generated/minikv.append.rs");
 }
 
-/// The key index and pages of listings, which are not part of the public API.
-#[doc(hidden)]
+/// The key index and pages of listings.
 #[allow(clippy::all, reason = "generated")]
 pub mod listing {
     include!("generated/minikv.listing.rs");
 }
 
-/// Rate limits of tenants, which are not part of the public API.
-#[doc(hidden)]
+/// Rate limits of tenants.
 #[allow(clippy::all, reason = "generated")]
 pub mod rates {
     include!("generated/minikv.rates.rs");

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join};
-use minikv_core::env::net::{KnownPeer, Net, TrafficClass};
-use minikv_core::env::{Env, clock};
+use minikv_base::env::net::{KnownPeer, Net, TrafficClass};
+use minikv_base::env::{Env, clock};
 use minikv_net::{
     Authority, ClusterNetwork, JoinAdmission, JoinReply, JoinRequest, Membership, NodeKey,
     NotAdmitted,
@@ -23,7 +23,7 @@ use minikv_storage::engine::block_cache::BlockCache;
 use minikv_storage::engine::budget::OverlayBudget;
 use minikv_storage::engine::merge::Merger;
 use minikv_storage::engine::native::Native;
-use minikv_storage::engine::run_store::{IfMissing, StoreOptions};
+use minikv_storage::engine::sstable_store::{IfMissing, StoreOptions};
 use minikv_storage::engine::{Engine, EngineBatch};
 use minikv_tests::rng::Rng;
 use tokio::net::TcpListener;

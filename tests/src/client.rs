@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minikv_core::ids::TenantId;
-use minikv_core::kv::{
+use minikv_base::ids::TenantId;
+use minikv_cluster::kv::{
     Bucket, Completed, Conditions, CreateBucket, CreateBucketError, Kv, KvError, NewContent,
     NewPart, NewVersion, TransactChange, TransactWrite, UploadId, VersionSelector, Versioning,
 };
@@ -177,7 +177,7 @@ impl RecordingClient {
     /// Looks up a bucket that must exist.
     pub async fn bucket(&self, name: &str) -> Result<Bucket, KvError> {
         let found = self.kv.bucket(name).await?;
-        found.ok_or(KvError::Refused(minikv_core::kv::Refusal::NoSuchBucket))
+        found.ok_or(KvError::Refused(minikv_cluster::kv::Refusal::NoSuchBucket))
     }
 
     /// The ID is recorded when the upload is created. After a restart, it is looked up in the list
@@ -195,7 +195,7 @@ impl RecordingClient {
         let found = uploads
             .into_iter()
             .find(|upload| upload.key == key && upload.meta == label.as_bytes());
-        let upload = found.ok_or(KvError::Refused(minikv_core::kv::Refusal::NoSuchUpload))?;
+        let upload = found.ok_or(KvError::Refused(minikv_cluster::kv::Refusal::NoSuchUpload))?;
         self.uploads.lock().insert(label.to_owned(), upload.id);
         Ok(upload.id)
     }
@@ -242,7 +242,7 @@ impl RecordingClient {
 
     async fn fill(
         &self,
-        mut stage: minikv_core::kv::StageWriter,
+        mut stage: minikv_cluster::kv::StageWriter,
         mut bytes: Bytes,
     ) -> Result<NewContent, KvError> {
         // Write in pieces, as they would arrive from a socket.

@@ -19,7 +19,7 @@ use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
-use minikv_core::env::sim::{Fault, OpKind, SimDisk};
+use minikv_sim::{Fault, OpKind, SimDisk};
 use parking_lot::Mutex;
 
 use crate::client::SharedOracle;

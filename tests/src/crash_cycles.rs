@@ -10,8 +10,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Latency, PowerCut, Sim, SimDisk};
+use minikv_base::env::clock;
+use minikv_sim::{Latency, PowerCut, Sim, SimDisk};
 
 use crate::client::{RecordingClient, SharedOracle};
 use crate::content::Piece;

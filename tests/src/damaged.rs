@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::SimDisk;
-use minikv_core::node::NodeOptions;
+use minikv_base::env::clock;
+use minikv_node::NodeOptions;
+use minikv_sim::SimDisk;
 
 use crate::client::SharedOracle;
 use crate::content::Piece;

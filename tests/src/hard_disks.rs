@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use minikv_core::env::clock::{self, Instant};
-use minikv_core::env::disk::{DirEntry, DirLock, Disk, File, Open, Space};
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::disk::{DirEntry, DirLock, Disk, File, Open, Space};
 use minikv_sim::SimMounts;
 
 pub const BYTES_PER_SECOND: u64 = 150_000_000;

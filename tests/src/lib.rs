@@ -59,7 +59,7 @@ pub fn plant(bug: &str) -> Result<(), String> {
             bug.name
         ));
     }
-    if minikv_core::planted::plant(bug.name) {
+    if minikv_base::planted::plant(bug.name) {
         Ok(())
     } else {
         Err("another bug is already planted".to_owned())

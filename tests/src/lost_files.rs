@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use minikv_core::env::disk::{Disk, Open};
-use minikv_core::env::sim::SimDisk;
+use minikv_base::env::disk::{Disk, Open};
+use minikv_sim::SimDisk;
 
 use crate::world::DIR;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
-use minikv_core::kv::{
+use minikv_cluster::kv::{
     Bucket, Kv, KvError, ListItem, ListRequest, Upload, UploadsItem, UploadsRequest, Version,
     VersionSelector,
 };

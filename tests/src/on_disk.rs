@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use minikv_core::env::sim::SimDisk;
+use minikv_sim::SimDisk;
 
 /// A byte range on the disk with a single meaning.
 #[derive(Clone, PartialEq, Eq, Debug)]

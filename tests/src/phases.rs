@@ -9,8 +9,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{PowerCut, Sim, SimDisk};
+use minikv_base::env::clock;
+use minikv_sim::{PowerCut, Sim, SimDisk};
 use parking_lot::Mutex;
 
 use crate::client::{RecordingClient, SharedOracle};

@@ -92,50 +92,50 @@ pub static ALL: &[PlantedBug] = &[
     bug("pre-vote-granted-on-failure", "a pre-vote without a response counts as granted", Integration("members::consensus::isolated_follower_keeps_its_term"))
         .edit("core/cluster/src/raft/network.rs", "«»let request = vote_request_out(request, true);", "{ let granted = VoteResponse::new(request.vote, None, true); return Ok(self.ask(vote_request_out(request, true), option.hard_ttl(), voted_in).await.unwrap_or(granted)) }"),
     bug("read-before-applied", "a member serves a read before it has applied the read index", Integration("members::reads::read_on_a_lagging_follower_sees_the_acknowledged_write")),
-    bug("read-gives-up-with-another", "a read fails with the round of another read that it had joined", Unit("node", "read_tests::read_is_retried_when_the_round_that_it_joined_fails")),
+    bug("read-gives-up-with-another", "a read fails with the round of another read that it had joined", Unit("node", "tests::read::read_is_retried_when_the_round_that_it_joined_fails")),
     bug("read-without-round", "the leader returns its index without confirming that it leads", Integration("members::reads::isolated_leader_serves_no_read"))
         .edit("core/cluster/src/raft/handle.rs", "«»let read = self.raft.get_read_linearizer", "return Ok(self.raft.metrics().borrow_watched().last_applied.map_or(0, |at| at.index))"),
     bug("joined-read-round", "a read joins a round that began before it", Unit("cluster", "group::read::tests::read_waits_for_a_round_that_starts_after_it")),
     bug("read-joins-a-sent-request", "a read uses the response to a request that was sent before it", Unit("cluster", "group::term_requests::tests::read_waits_for_a_message_that_is_sent_after_it")),
     bug("term-of-another-group", "a read uses the vote of another group in the same response", Unit("cluster", "group::term_requests::tests::groups_share_a_message_and_get_their_own_terms")),
     bug("vote-of-another-term-confirms", "any response confirms a read, whichever leader it follows", Unit("cluster", "group::confirm::tests::only_votes_for_the_leader_and_its_term_confirm_a_read")),
-    bug("cached-bucket-not-confirmed", "a cached bucket is used although group 0 has changed", Unit("node", "read_tests::cached_bucket_shows_a_change_at_once_on_every_node")),
-    bug("early-read-meets-a-later-policy", "a key that was read early is authorized with a later policy", Unit("node", "read_tests::early_read_is_not_used_with_a_later_policy")),
+    bug("cached-bucket-not-confirmed", "a cached bucket is used although group 0 has changed", Unit("node", "tests::read::cached_bucket_shows_a_change_at_once_on_every_node")),
+    bug("early-read-meets-a-later-policy", "a key that was read early is authorized with a later policy", Unit("node", "tests::read::early_read_is_not_used_with_a_later_policy")),
     bug("error-sent-before-confirmation", "a missing key is reported before the caller is authorized", Unit("service", "ops::confirmation_tests::missing_key_is_not_reported_after_access_is_revoked")),
     bug("write-proposed-before-confirmation", "a write is authorized with a cached bucket", Unit("service", "ops::confirmation_tests::write_is_not_proposed_after_access_is_revoked")),
-    bug("follower-sleeps-through-silence", "a sleeping follower does not notice that its leader is silent", Unit("node", "sleep_tests::silent_leader_of_sleeping_groups_is_replaced"))
+    bug("follower-sleeps-through-silence", "a sleeping follower does not notice that its leader is silent", Unit("node", "tests::sleep::silent_leader_of_sleeping_groups_is_replaced"))
         .edit("core/cluster/src/raft/sleep.rs", "among.sleep.silence() >= among.pace.slowdown.stretched(LEADER_SILENCE)", "false"),
     bug("list-without-round", "listings read this node's replicas without requesting a read index", Integration("members::reads::isolated_node_serves_no_listing")),
     bug("vote-for-a-shorter-log", "a node votes for a candidate with an older log", Integration("members::consensus::follower_that_missed_a_write_is_not_elected"))
         .edit("core/cluster/src/raft/wire.rs", "id_in(vote.last)", "vote.vote.map(|asks| log_id(asks.term, u64::MAX / 2))"),
     bug("vote-not-fsynced", "a vote is sent before its fsync", Integration("members::consensus::vote_is_granted_only_after_its_fsync"))
         .edit("core/cluster/src/raft/log.rs", "«»saved.await", "return Ok(())"),
-    bug("term-not-adopted-during-lease", "a term counts as adopted although the lease of a leader prevented the vote", Unit("node", "raft_tests::follower_adopts_a_term_despite_the_lease_of_its_leader"))
+    bug("term-not-adopted-during-lease", "a term counts as adopted although the lease of a leader prevented the vote", Unit("node", "tests::raft::follower_adopts_a_term_despite_the_lease_of_its_leader"))
         .edit("core/cluster/src/raft/restart.rs", "own.leader_id.term >= term", "true"),
-    bug("candidate-has-stepped-down", "a transfer counts as done when it has expired and the leader campaigns again", Unit("node", "raft_tests::transfer_fails_if_it_expires_and_the_leader_is_elected_again"))
+    bug("candidate-has-stepped-down", "a transfer counts as done when it has expired and the leader campaigns again", Unit("node", "tests::raft::transfer_fails_if_it_expires_and_the_leader_is_elected_again"))
         .edit("core/cluster/src/raft/transfer.rs", "matches!(state, ServerState::Leader | ServerState::Candidate)", "matches!(state, ServerState::Leader)"),
     bug("transfer-to-an-offline-voter", "a leader with a wrong clock keeps stepping down for a node that is offline", Integration("members::clocks::leader_with_a_wrong_clock_stays_if_no_better_voter_is_online"))
         .edit("core/cluster/src/leader/leadership_transfer.rs", "BTreeSet::from_iter(raft.caught_up())", "other_voters(group, &raft, wrong_clocks)"),
     bug("backlog-held-in-memory", "all committed entries stay in memory until they are applied", Unit("cluster", "raft::storage_suite::backlog_is_read_again_instead_of_being_held_in_memory"))
         .edit("core/cluster/src/raft/read_ahead.rs", "memory::scaled(MAX_BYTES)", "usize::MAX"),
-    bug("backlog-not-read-again", "a command that was unloaded is applied as it is", Unit("node", "raft_tests::long_backlog_is_applied_in_full_after_a_crash"))
+    bug("backlog-not-read-again", "a command that was unloaded is applied as it is", Unit("node", "tests::raft::long_backlog_is_applied_in_full_after_a_crash"))
         .edit("core/cluster/src/raft/state_machine.rs", "is_unloaded(entry)", "false"),
-    bug("lost-transfer-not-repeated", "a leader requests a transfer only once", Unit("node", "raft_tests::leader_that_must_not_campaign_repeats_a_lost_transfer"))
+    bug("lost-transfer-not-repeated", "a leader requests a transfer only once", Unit("node", "tests::raft::leader_that_must_not_campaign_repeats_a_lost_transfer"))
         .edit("core/cluster/src/raft/transfer.rs", "asked.elapsed() > self.attempt_timeout()", "false"),
-    bug("full-leader-stays", "a leader with a full disk keeps leading once its transfer has expired", Unit("node", "raft_tests::full_leader_retries_the_transfer_after_it_is_elected_again"))
+    bug("full-leader-stays", "a leader with a full disk keeps leading once its transfer has expired", Unit("node", "tests::raft::full_leader_retries_the_transfer_after_it_is_elected_again"))
         .edit("core/cluster/src/leader/leadership_transfer.rs", "failed.elapsed() < ASK_AGAIN_AFTER", "true"),
     // Slow links
-    bug("timeout-runs-in-transit", "a request times out while the link is still carrying it", Unit("node", "slow_link_tests::returning_node_receives_its_backlog_once"))
+    bug("timeout-runs-in-transit", "a request times out while the link is still carrying it", Unit("node", "tests::slow_link::returning_node_receives_its_backlog_once"))
         .edit("core/node/src/transport/deadline.rs", "transit.delay_since(self.at_start)", "Duration::ZERO"),
-    bug("transfer-times-out-in-transit", "a frame times out while the link is still carrying it", Unit("node", "slow_link_tests::concurrent_uploads_succeed_and_send_each_frame_once"))
+    bug("transfer-times-out-in-transit", "a frame times out while the link is still carrying it", Unit("node", "tests::slow_link::concurrent_uploads_succeed_and_send_each_frame_once"))
         .edit("core/node/src/transport/window.rs", "transit().delay_since(at_start)", "Duration::ZERO"),
     bug("late-frame-rejected", "a frame that arrives after its claim is rejected, and fetched again", Integration("slow_links::uploads"))
         .edit("core/cluster/src/chunk/receive.rs", "watched.is_claimed(&chunk)", "false"),
     bug("starting-replica-counts", "a node that has not opened its replicas counts toward the tolerance", Integration("slow_links::status"))
         .edit("core/node/src/cluster/overview.rs", "!reports.contains_key(node)", "false"),
-    bug("overloaded-link-admits-uploads", "an upload is admitted although it would wait for minutes", Unit("node", "slow_link_tests::upload_is_rejected_before_its_body_while_the_links_are_occupied_for_minutes"))
+    bug("overloaded-link-admits-uploads", "an upload is admitted although it would wait for minutes", Unit("node", "tests::slow_link::upload_is_rejected_before_its_body_while_the_links_are_occupied_for_minutes"))
         .edit("core/cluster/src/chunk/replicate.rs", "peers.backlog(*node) > MAX_BACKLOG", "false"),
-    bug("slow-leader-stays", "a leader keeps its groups however slowly it commits", Unit("node", "balance_tests::node_with_a_slow_disk_leads_no_group"))
+    bug("slow-leader-stays", "a leader keeps its groups however slowly it commits", Unit("node", "tests::balance::node_with_a_slow_disk_leads_no_group"))
         .edit("core/node/src/cluster/leader_balance.rs", "checks >= MIN_CHECKS", "false"),
     bug("quiet-leader-ignores-quorum", "a leader stays quiet although its quorum has returned", Integration("members::consensus::leader_resumes_as_soon_as_its_quorum_returns"))
         .edit("core/cluster/src/raft/quorum_return.rs", "raft.quorum_responds(group).await", "false"),
@@ -143,26 +143,26 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/storage/src/log/writer.rs", "if «self.unsynced_since.is_some()»\n                        && self.shared.options.fsync", "false"),
     bug("stale-purge-point-required", "a replica must reach the purge point of an earlier replica", Integration("members::rejoining::member_that_rejoined_starts_although_its_log_lost_the_removal"))
         .edit("core/node/src/storage.rs", "self.log.group_damage(id).tail_lost && Some(purged.index) <= joined_at", "false"),
-    bug("lagging-replica-counts", "a replica that is far behind counts toward the tolerance", Unit("node", "slow_link_tests::replica_counts_toward_the_tolerance_only_once_it_has_caught_up"))
+    bug("lagging-replica-counts", "a replica that is far behind counts toward the tolerance", Unit("node", "tests::slow_link::replica_counts_toward_the_tolerance_only_once_it_has_caught_up"))
         .edit("core/node/src/cluster/tolerance.rs", "self.lag.contains_key(&(group.id, *node))", "false"),
     // Lost files
     bug("lost-segment-not-noticed", "a member that lost its newest meta segment votes", Integration("lost_files::cluster::lost_meta_segment_cannot_elect_a_leader_that_lacks_writes")),
     bug("new-segment-not-in-manifest", "the manifest keeps naming the segment that the start found", Integration("lost_files::single_node::lost_meta_segment_can_be_restored")),
-    bug("unreferenced-item-stays-lost", "an item that no row needs keeps its lost segment reported", Unit("node", "copies_tests::unreferenced_item_does_not_keep_a_lost_segment_reported"))
+    bug("unreferenced-item-stays-lost", "an item that no row needs keeps its lost segment reported", Unit("node", "tests::copies::unreferenced_item_does_not_keep_a_lost_segment_reported"))
         .edit("core/node/src/background/segment_repair.rs", "self.forget_if_unreferenced(&pass.batch)", "()"),
     // Snapshots
-    bug("applied-mark-behind", "the state's applied index is one lower than it should be", Unit("node", "changes_tests::feed_token_survives_a_crash")),
+    bug("applied-mark-behind", "the state's applied index is one lower than it should be", Unit("node", "tests::changes::feed_token_survives_a_crash")),
     bug("half-installed-snapshot", "a member switches to a snapshot before it has all payloads", Integration("scrub::payload_missing_from_a_snapshot_is_read_from_another_member")),
     bug("install-keeps-old-overlay", "rows that no checkpoint held yet stay above an installed snapshot", Unit("storage", "engine::conformance::behavior::on_native::installed_checkpoint_replaces_everything")),
-    bug("refused-state-is-installed", "a snapshot that openraft rejected is remembered as installed", Unit("node", "copies_tests::rejected_snapshot_leaves_no_files"))
+    bug("refused-state-is-installed", "a snapshot that openraft rejected is remembered as installed", Unit("node", "tests::copies::rejected_snapshot_leaves_no_files"))
         .edit("core/cluster/src/raft/incoming.rs", "now != from", "false"),
-    bug("receive-directory-not-recreated", "the parent of the receive directories is reused after the fsync of its name failed", Unit("node", "copies_tests::cleanup_survives_a_power_cut_after_a_failed_fsync_of_the_data_directory"))
+    bug("receive-directory-not-recreated", "the parent of the receive directories is reused after the fsync of its name failed", Unit("node", "tests::copies::cleanup_survives_a_power_cut_after_a_failed_fsync_of_the_data_directory"))
         .edit("core/cluster/src/replica/snapshot_receiver.rs", "disk.remove(parent)", "Ok(())"),
-    bug("receive-directories-created-together", "one group's failed fsync can lose the receive directory of another", Unit("node", "copies_tests::cleanup_survives_a_failed_fsync_while_two_groups_receive_snapshots"))
+    bug("receive-directories-created-together", "one group's failed fsync can lose the receive directory of another", Unit("node", "tests::copies::cleanup_survives_a_failed_fsync_while_two_groups_receive_snapshots"))
         .edit("core/cluster/src/replica/snapshot_receiver.rs", "replica.store.creating_snapshot_dir.lock()", "Box::leak(Box::new(tokio::sync::Mutex::new(()))).lock()"),
     bug("dropped-checkpoint-requested-again", "a member is not notified that the checkpoint that it fetches is gone", Integration("scrub::repair_restarts_immediately_if_its_checkpoint_is_gone"))
         .edit("core/node/src/peer_requests.rs", "SnapshotError::Gone(_) => «reply::What::CheckpointGone(peer::CheckpointGone {})»", "failed(\"gone\")"),
-    bug("cancelled-snapshot-not-held", "a leader that steps down drops the snapshot that a member is fetching", Unit("node", "snapshot_resume_tests::transfer_continues_under_the_new_leader"))
+    bug("cancelled-snapshot-not-held", "a leader that steps down drops the snapshot that a member is fetching", Unit("node", "tests::snapshot_resume::transfer_continues_under_the_new_leader"))
         .edit("core/cluster/src/raft/network.rs", "held.hold().await", "drop(held)"),
     // Boots
     bug("boot-lineage-ignored", "a higher boot number is enough, so an old copy of a disk is accepted after a few starts", Unit("node", "boot::known::tests::disk_restored_from_an_old_copy_is_rejected")),
@@ -184,7 +184,7 @@ pub static ALL: &[PlantedBug] = &[
     bug("stale-bucket-epoch", "a group ignores that a command was planned with newer settings of the bucket", Unit("state", "tests::objects::command_planned_with_another_bucket_state_is_retryable"))
         .edit("core/state/src/apply_context.rs", "«»if epoch < facts.epoch", "return Ok(facts)"),
     bug("version-order-by-clock", "the version with the later clock is the newest", Integration("members::reads::overwrite_wins_although_the_clocks_went_back"))
-        .edit("core/state/src/version.rs", "«»if new.null && current.null_seq != 0", "if let Some(former) = &current.version && self.now_ms < former.modified_ms { return self.drop_version(place, new); }"),
+        .edit("core/state/src/version.rs", "«»if new.null && current.null_seq != 0", "if let Some(former) = &current.version && self.now_ms < former.modified_ms { return self.drop_version(write_target, new); }"),
     bug("unreadable-row-stops-replica", "a replica that cannot read a row during apply stays stopped", Unit("cluster", "replica::apply::tests::unreadable_row_does_not_stop_a_replica_permanently"))
         .edit("core/cluster/src/replica/apply.rs", "fn may_pass(&self) -> bool {«»", "if matches!(self, EntryError::Apply(_)) { return false; }"),
     // Transactions
@@ -193,15 +193,15 @@ pub static ALL: &[PlantedBug] = &[
     bug("commit-over-aborted", "a transaction commits after its abort was committed", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing"))
         .edit("core/state/src/txn_decision.rs", "match «state» {", "if state == TxnState::Aborted { TxnState::Pending } else { state }"),
     bug("no-record-is-aborted", "an intent without a transaction record is removed without committing the abort", Unit("cluster", "txn::recovery::tests::only_a_record_decides")),
-    bug("participant-not-told", "the coordinator drops its record although a participant has not received the outcome", Unit("node", "tests::transaction_across_groups_is_atomic")),
+    bug("participant-not-told", "the coordinator drops its record although a participant has not received the outcome", Unit("node", "tests::single_node::transaction_across_groups_is_atomic")),
     bug("pending-over-aborted", "a late `pending` is accepted after the abort was committed", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing"))
         .edit("core/state/src/txn_decision.rs", "Some(known) = «found»", "found.filter(|record| record.state != row::TxnState::Aborted as i32)"),
-    bug("reader-takes-the-old-value", "a reader that meets an intent returns the old value, whatever was decided", Unit("node", "tests::transaction_across_groups_is_atomic")),
+    bug("reader-takes-the-old-value", "a reader that meets an intent returns the old value, whatever was decided", Unit("node", "tests::single_node::transaction_across_groups_is_atomic")),
     bug("record-dropped-unconfirmed", "a transaction record is dropped before all participants have confirmed the outcome", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing"))
         .edit("core/state/src/txn_decision.rs", "!all_confirmed", "false"),
     bug("silence-is-an-abort", "a commit without a response counts as aborted", Unit("cluster", "txn::coordinator::tests::commit_with_unknown_outcome_is_never_proposed_again")),
     bug("written-over-an-intent", "a write ignores the intent on its key", Unit("state", "tests::transactions::intent_blocks_other_writes_until_it_is_decided"))
-        .edit("core/state/src/apply_context.rs", "intent_of(place, &current)?", "None"),
+        .edit("core/state/src/apply_context.rs", "intent_of(write_target, &current)?", "None"),
     // Change feed
     bug("change-position-by-sequence", "a change is positioned in the feed where its version got its sequence, not where it became visible", Unit("state", "tests::changes::transaction_appears_in_the_feed_when_it_becomes_visible"))
         .edit("core/state/src/changes.rs", "keys::change(«self.group.index», ordinal)", "change.revision >> 12"),
@@ -215,7 +215,7 @@ pub static ALL: &[PlantedBug] = &[
     bug("refused-while-room-moves", "a write is rejected based on group usage measured at different times", Integration("quotas::write_fits_although_an_object_moves_during_allocation")),
     // TTL
     bug("time-out-by-sequence", "a time-out removes the version that it has waited for, although that was renewed", Unit("state", "tests::ttl::renewal_always_wins_over_the_earlier_timeout"))
-        .edit("core/state/src/ttl.rs", "«»self.replace_timer(&place, &mut current, renew.ttl_ms)", "current.timer = None")
+        .edit("core/state/src/ttl.rs", "«»self.replace_timer(&write_target, &mut current, renew.ttl_ms)", "current.timer = None")
         .edit("core/state/src/ttl.rs", "named != Some(name)", "false"),
     bug("timers-by-the-wall-clock", "a leader counts short TTLs by its wall clock", Unit("cluster", "leader::timers::tests::short_ttl_ignores_the_wall_clock")),
     // Chunks
@@ -231,12 +231,12 @@ pub static ALL: &[PlantedBug] = &[
     bug("no-second-look-at-the-stage", "a frame is kept although its stage ended while it was written", Unit("cluster", "store::stage_watch::tests::snapshot_ends_only_the_watches_that_began_before_it")),
     bug("pins-ignored", "chunks are released although they are still being read", Integration("members::moving::download_completes_although_its_node_drops_the_group")),
     bug("reads-ask-nobody", "a GET does not ask other members for missing or damaged bytes", Integration("chunks::damaged_chunks_are_read_from_another_member_and_repaired")),
-    bug("recovered-frames-not-judged", "frames that recovery found stay, even if nothing refers to them", Unit("node", "sim_tests::unreferenced_payload_copy_is_not_kept")),
+    bug("recovered-frames-not-judged", "frames that recovery found stay, even if nothing refers to them", Unit("node", "tests::simulated::unreferenced_payload_copy_is_not_kept")),
     bug("released-at-once", "the next sweep releases freed chunks even if they are being read", Integration("chunks::clock_jump_does_not_release_chunks_being_read")),
     bug("released-by-the-wall-clock", "a leader trusts the wall clock of the node that freed a chunk", Integration("chunks::clock_jump_does_not_release_chunks_being_read")),
     bug("short-list-not-kept", "a claim does not list missing copies", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies"))
         .edit("core/state/src/claim.rs", "all.filter(|node| !have.contains(node)).collect()", "Vec::new()"),
-    bug("silent-node-forgotten-between-groups", "a reader waits for a silent node once in each group", Unit("node", "copies_tests::silent_node_costs_a_reader_one_timeout_for_all_groups"))
+    bug("silent-node-forgotten-between-groups", "a reader waits for a silent node once in each group", Unit("node", "tests::copies::silent_node_costs_a_reader_one_timeout_for_all_groups"))
         .edit("core/cluster/src/chunk/fetch.rs", "&group.pressure.unresponsive", "&group.unresponsive"),
     // Membership changes
     bug("acknowledged-as-earlier-member", "copies count that a node acknowledged before it left the group and came back", Unit("state", "tests::members::acknowledgments_from_before_a_node_left_do_not_count"))
@@ -257,7 +257,7 @@ pub static ALL: &[PlantedBug] = &[
     bug("silent-peer-queried-again", "a node that does not know the groups waits four times for each dead peer", Integration("members::gateways::node_without_groups_waits_for_each_silent_peer_only_once"))
         .edit("core/node/src/cluster/follow_directory.rs", "let turn = if «knows_groups» {", "true"),
     // Drives and packs
-    bug("backup-hold-ignored", "packed runs are released while a backup still needs them", Unit("node", "backup_drives_tests::backup_completes_although_its_pack_is_deleted")),
+    bug("backup-hold-ignored", "packed runs are released while a backup still needs them", Unit("node", "tests::backup_drives::backup_completes_although_its_pack_is_deleted")),
     bug("cloned-drive-used", "a node uses a drive that group 0 assigns to another node", Integration("drives::cluster::clone_on_another_node_is_not_used")),
     bug("drives-stay-with-replaced-node", "the drives of a removed node are not bound to the node that has them now", Integration("drives::cluster::replacement_node_takes_over_the_drives_without_a_rebuild")),
     bug("fragments-not-scrubbed", "a scrub reads no fragment", Integration("drives::packs::scrub_finds_and_rebuilds_a_corrupt_fragment")),
@@ -374,7 +374,7 @@ pub static ALL: &[PlantedBug] = &[
     bug("repair-writes-back-the-bad-copy", "a repair writes this node's own damaged bytes", Integration("members::copies::repaired_copy_has_the_original_bytes")),
     bug("repaired-bytes-not-verified", "a member sends bytes for a repair without verifying them", Integration("members::copies::object_that_is_damaged_on_every_member_is_not_served")),
     bug("scrubber-believes-without-looking", "the scrubber counts items that it did not read", Integration("scrub::single_node_reports_damage_and_never_serves_it")),
-    bug("segment-unlinked-too-early", "a log segment is deleted before a checkpoint of the location index", Unit("node", "unlink_tests::segment_is_deleted_only_after_no_durable_location_refers_to_it")),
+    bug("segment-unlinked-too-early", "a log segment is deleted before a checkpoint of the location index", Unit("node", "tests::unlink::segment_is_deleted_only_after_no_durable_location_refers_to_it")),
     bug("snapshot-ignores-intents", "a group takes the cuts of a bucket snapshot while a transaction is undecided", Unit("state", "tests::bucket_snapshots::group_takes_its_cuts_only_once_no_intent_remains")),
     bug("snapshot-protects-nothing", "a version that a bucket snapshot shows can be removed", Unit("state", "tests::bucket_snapshots_model::snapshots_never_change_and_protect_only_what_they_show")),
     bug("standby-frees-despite-damage", "a standby frees data while the primary cannot read an object", Integration("standby::damage::nothing_is_freed_while_the_primary_cannot_read_an_object"))

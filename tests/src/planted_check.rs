@@ -83,7 +83,7 @@ mod tests {
         for run in [
             Run::of_test(Some(0), "test result: ok. 0 passed; 0 failed; 0 ignored"),
             Run::of_test(Some(0), &skipped),
-            Run::of_test(Some(101), "error: could not compile `minikv-core`"),
+            Run::of_test(Some(101), "error: could not compile `minikv-node`"),
             Run::of_test(Some(124), "running 1 test"),
             Run::of_test(None, "running 1 test"),
             Run::of_seed(Some(2), "error: unexpected argument"),

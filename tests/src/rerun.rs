@@ -5,7 +5,7 @@
 use std::io;
 use std::process::Output;
 
-use minikv_core::skipped;
+use minikv_base::skipped;
 
 /// Exit code of the inner process: this machine lacks the namespaces, mounts or network devices that the test needs.
 pub const NOT_POSSIBLE: i32 = 77;

@@ -105,6 +105,7 @@ impl Setup {
             .env("MINIKV_DATA_DIR", &self.data_dir)
             .env("MINIKV_S3_ADDR", "127.0.0.1:0")
             .env("MINIKV_HTTP_ADDR", "127.0.0.1:0")
+            .env("MINIKV_TEST_ANY_FILE_SYSTEM", "1")
             .env("MINIKV_ROOT_ACCESS_KEY", ACCESS_KEY)
             .env("MINIKV_ROOT_SECRET_KEY", SECRET_KEY)
             .envs(self.settings.iter().cloned());

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::ids::{GroupId, NodeId};
-use minikv_core::kv::{KvError, SharedTable};
+use minikv_base::env::clock;
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_cluster::kv::{KvError, SharedTable};
 use minikv_node::backup::BackupPoint;
 use minikv_node::standby::{Primary, PrimaryError, PrimaryReply, StandbyStatus};
 use minikv_node::{Node, NodeOptions, stored_node};
@@ -26,7 +26,7 @@ use minikv_state::restored::{NewCluster, RowState, ancestor_row, feed_row};
 use minikv_storage::engine::View;
 use minikv_storage::engine::block_cache::BlockCache;
 use minikv_storage::engine::memory::Memory;
-use minikv_storage::engine::run_store::{IfMissing, StoreOptions};
+use minikv_storage::engine::sstable_store::{IfMissing, StoreOptions};
 use parking_lot::Mutex;
 
 use crate::world::{DIR, small_options};

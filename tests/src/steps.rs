@@ -13,13 +13,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::env::sim::SimDisk;
-use minikv_core::ids::VShard;
-use minikv_core::kv::{
+use minikv_base::env::clock;
+use minikv_base::ids::VShard;
+use minikv_cluster::kv::{
     Check, Conditions, KeyCondition, KvError, NewContent, NewVersion, Refusal, TransactChange,
     TransactWrite,
 };
+use minikv_sim::SimDisk;
 
 use crate::client::RecordingClient;
 use crate::content::Piece;
@@ -57,24 +57,24 @@ pub struct Shape {
     /// Data groups.
     pub groups: u16,
     /// The longest sequence.
-    pub places: usize,
+    pub locations: usize,
 }
 
 impl Shape {
     /// For sequences of one and two steps in one group.
     pub const ONE_GROUP: Shape = Shape {
         groups: 1,
-        places: 2,
+        locations: 2,
     };
     /// For the other sequences of one and two steps.
     pub const TWO_GROUPS: Shape = Shape {
         groups: 2,
-        places: 2,
+        locations: 2,
     };
     /// For all sequences of three steps.
     pub const THREE_STEPS: Shape = Shape {
         groups: 2,
-        places: 3,
+        locations: 3,
     };
 }
 
@@ -141,7 +141,7 @@ impl CrashStep {
                     .await
             }
             CrashStep::Abort => {
-                let upload = upload(shape.places + place);
+                let upload = upload(shape.locations + place);
                 client.run(&key("k"), Op::Abort(upload)).await
             }
             CrashStep::Roll => roll(client, &world.disk, seed).await,
@@ -285,7 +285,7 @@ pub async fn prepare(world: &World, shape: Shape) -> Result<(), KvError> {
     roll(client, &world.disk, 5).await?;
     world.node.checkpoint_now().await?;
     client.run(&key("k"), Op::Put(chunked(6).into())).await?;
-    for number in 0..2 * shape.places {
+    for number in 0..2 * shape.locations {
         let label = upload(number);
         let seed = 10 * (number as u64 + 1);
         client
@@ -302,7 +302,7 @@ pub async fn prepare(world: &World, shape: Shape) -> Result<(), KvError> {
     if shape.groups > 1 {
         let other = key(&other(client).await?);
         client.run(&other, Op::Put(inline(8).into())).await?;
-        for place in 0..shape.places {
+        for place in 0..shape.locations {
             let bucket = empty_bucket(place);
             client.create_bucket(&bucket, false).await?;
             let (left, label) = (Name::new(bucket, "left"), upload(place));

@@ -15,9 +15,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_core::env::sim::{Scope, SimDisk};
-use minikv_core::kv::Credentials;
-use minikv_core::node::{Limits, Node, NodeOptions, StartError};
+use minikv_cluster::kv::Credentials;
+use minikv_node::{Limits, Node, NodeOptions, StartError};
+use minikv_sim::{Scope, SimDisk};
 
 use crate::client::{RecordingClient, SharedOracle};
 

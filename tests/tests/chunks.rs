@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use minikv_core::env::clock;
-use minikv_core::env::sim::Sim;
-use minikv_core::kv::VersionSelector;
+use minikv_base::env::clock;
+use minikv_cluster::kv::VersionSelector;
+use minikv_sim::Sim;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
 

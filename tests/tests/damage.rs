@@ -9,8 +9,8 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
-use minikv_core::env::sim::{PowerCut, SimDisk};
-use minikv_core::node::{EngineKind, NodeOptions};
+use minikv_node::{EngineKind, NodeOptions};
+use minikv_sim::{PowerCut, SimDisk};
 use minikv_tests::client::SharedOracle;
 use minikv_tests::content::Piece;
 use minikv_tests::damaged::{
@@ -306,8 +306,8 @@ fn damaged_truncation_is_read_from_its_batch_table() {
     let last = heads.iter().rfind(|spot| spot.group == 1).unwrap();
     flip(&disk, &last.path, last.at);
     phases::simulate(9, async {
-        let group = minikv_core::ids::GroupId(1);
-        let done = minikv_core::node::recover(disk.env(), small_options(), group, true).await;
+        let group = minikv_base::ids::GroupId(1);
+        let done = minikv_node::recover(disk.env(), small_options(), group, true).await;
         assert!(done.unwrap().accepted);
         Ok(())
     })

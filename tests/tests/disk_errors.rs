@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Fault, OpKind, PowerCut, SimDisk};
+use minikv_base::env::clock;
+use minikv_sim::{Fault, OpKind, PowerCut, SimDisk};
 use minikv_tests::client::SharedOracle;
 use minikv_tests::content::{Piece, TestContent};
 use minikv_tests::model::{Name, Op};

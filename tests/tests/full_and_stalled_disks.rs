@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Fault, OpKind, Sim};
-use minikv_core::kv::KvError;
+use minikv_base::env::clock;
+use minikv_cluster::kv::KvError;
+use minikv_sim::{Fault, OpKind, Sim};
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
 

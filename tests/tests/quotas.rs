@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join;
-use minikv_core::env::clock;
-use minikv_core::env::sim::Sim;
-use minikv_core::kv::{AccountId, Conditions, KvError, Limit, Refusal, VersionSelector};
-use minikv_core::node::ClusterVersion;
-use minikv_tests::cluster::objects::content;
+use minikv_base::env::clock;
+use minikv_cluster::kv::{AccountId, Conditions, KvError, Limit, Refusal, VersionSelector};
+use minikv_sim::Sim;
 use minikv_tests::cluster::request_steps::{Hold, ProtocolStep, RequestSteps};
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
 
@@ -129,26 +127,5 @@ fn quota_freed_during_allocation_is_allocated_once() {
         while_one_group_hears_late((&world, &steps), change, deleted).await;
         world.put(leader, &new, SMALL).await;
         is_full(&world, leader, &more).await;
-    });
-}
-
-/// Right after an upgrade, some nodes do not know of it yet. Writes through them allocate quota
-/// like any others.
-#[test]
-fn quota_works_on_nodes_that_do_not_know_of_the_upgrade_yet() {
-    Sim::new(3).run(async {
-        let world = ThreeNodes::start(3).await;
-        // Before the upgrade, so that nothing else takes time after it.
-        world.put(3, "first", SMALL).await;
-        upgrade(&world).await;
-        // A group gets half of the remaining quota, so the write needs an allocation.
-        let limit = Limit {
-            bytes: Some(2 * content(SMALL).len() as u64),
-            objects: None,
-        };
-        set_limit(&world, 1, limit).await;
-        assert_eq!(world.node(3).cluster_version(), ClusterVersion::FIRST);
-        world.put(3, "second", SMALL).await;
-        is_full(&world, 3, "third").await;
     });
 }

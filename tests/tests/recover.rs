@@ -3,10 +3,10 @@
 
 #![allow(clippy::unwrap_used)]
 
-use minikv_core::env::sim::{PowerCut, SimDisk};
-use minikv_core::ids::GroupId;
-use minikv_core::kv::KvError;
-use minikv_core::node::{Recovery, recover};
+use minikv_base::ids::GroupId;
+use minikv_cluster::kv::KvError;
+use minikv_node::{Recovery, recover};
+use minikv_sim::{PowerCut, SimDisk};
 use minikv_tests::client::SharedOracle;
 use minikv_tests::content::{Piece, TestContent};
 use minikv_tests::damaged::by_kind;

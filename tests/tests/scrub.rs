@@ -4,20 +4,19 @@
 use std::path::Path;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Fault, OpKind, Sim, SimDisk};
-use minikv_core::kv::KvError;
-use minikv_core::node::Limits;
+use minikv_base::env::clock;
+use minikv_cluster::kv::KvError;
+use minikv_node::Limits;
+use minikv_sim::{Fault, OpKind, Sim, SimDisk};
 use minikv_tests::client::SharedOracle;
 use minikv_tests::cluster::nodes::usual_latency;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
 use minikv_tests::content::Piece;
 use minikv_tests::model::{Name, Op};
-use minikv_tests::observe;
 use minikv_tests::on_disk::{Record, SpotKind, settled, spots};
-use minikv_tests::phases;
 use minikv_tests::world::{World, small_options};
+use minikv_tests::{observe, phases};
 
 /// Time for two passes of the scrubber, with repairs.
 const SCRUBBED: Duration = Duration::from_secs(30);
@@ -57,7 +56,7 @@ fn repair_survives_a_power_cut() {
         world.damage(2, LARGE);
         world.damage(2, SMALL);
         clock::sleep(SCRUBBED).await;
-        let nothing = minikv_core::env::sim::PowerCut::None;
+        let nothing = minikv_sim::PowerCut::None;
         world.nodes.crash(2, Some(&nothing));
         world.nodes.start(2);
         let runs = || world.nodes.running(2).is_some();

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use minikv_core::drives::PackLimits;
-use minikv_core::env::clock;
-use minikv_core::node::Limits;
+use minikv_base::env::clock;
+use minikv_node::Limits;
+use minikv_node::drives::PackLimits;
 use minikv_sim::run;
 use minikv_tests::Poller;
 use minikv_tests::cluster::drive_audit::{flush, restore_if_all_failed, settle};

@@ -37,7 +37,7 @@ const TYPES = { ".html": "text/html", ".js": "text/javascript", ".css": "text/cs
 
 /** Serves the console's files from CONSOLE_DIR with the policy in files.rs, and forwards all other requests. */
 function serveFromDisk(ready) {
-  const source = readFileSync("gateway/admin/src/http/console/files.rs", "utf8");
+  const source = readFileSync("gateway/admin/src/console/files.rs", "utf8");
   const policy = /"(default-src[^"]*)"/.exec(source)[1].replace(/\\\s+/g, "").replaceAll("{s3}", ready.s3.replace("127.0.0.1", "localhost"));
   return (incoming, outgoing) => {
     const { pathname } = new URL(incoming.url, ready.http);

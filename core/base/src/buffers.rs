@@ -75,7 +75,6 @@ impl BufferPool {
     }
 
     /// Frees all but `kept` of the buffers that are not in use.
-    #[doc(hidden)]
     pub fn shrink_to(&self, kept: usize) {
         let mut spare = self.spare.lock();
         let kept = kept.min(spare.len());

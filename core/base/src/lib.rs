@@ -4,10 +4,10 @@
 
 pub mod buffers;
 pub mod env;
+pub mod erased;
 pub mod ids;
 pub mod jobs;
 pub mod planted;
-#[doc(hidden)]
 pub mod skipped;
 pub mod steps;
 pub mod types;

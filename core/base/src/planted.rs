@@ -20,7 +20,6 @@ pub const PLANTED: bool = cfg!(feature = "planted");
 /// ```
 #[cfg(feature = "planted")]
 #[macro_export]
-#[doc(hidden)]
 macro_rules! planted {
     ($name:literal => $wrong:expr) => {
         if $crate::planted::is_on($name) {
@@ -38,7 +37,6 @@ macro_rules! planted {
 /// Without the feature, the bug compiles to nothing.
 #[cfg(not(feature = "planted"))]
 #[macro_export]
-#[doc(hidden)]
 macro_rules! planted {
     ($name:literal => $wrong:expr) => {};
     ($name:literal, $wrong:expr, $right:expr) => {
@@ -57,7 +55,6 @@ mod switch {
         ON.set(Some(name.to_owned())).is_ok()
     }
 
-    #[doc(hidden)]
     pub fn is_on(name: &str) -> bool {
         let on = ON.get_or_init(|| std::env::var(super::VARIABLE).ok());
         on.as_deref() == Some(name)

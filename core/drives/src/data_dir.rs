@@ -96,7 +96,7 @@ impl DriveNode {
         let Some(group) = self.router.groups.data().next() else {
             return backlog;
         };
-        let locations = &group.replica.store.places;
+        let locations = &group.replica.store.locations;
         for segment in self.log.segments() {
             if segment.stream == Stream::Blob && !segment.open {
                 backlog.sealed += u64::from(segment.length);
@@ -110,7 +110,7 @@ impl DriveNode {
 
     pub(crate) fn log_contents(&self, loose: u64) -> LogContents {
         let group = self.router.groups.data().next();
-        let segments = group.map(|group| group.replica.store.places.segments());
+        let segments = group.map(|group| group.replica.store.locations.segments());
         let (mut all, mut blob) = (0_u64, 0);
         for (stream, _, live) in segments.unwrap_or_default() {
             all += live.bytes;
@@ -186,7 +186,7 @@ impl DriveNode {
             });
         // Otherwise a pack takes as much from these file systems as it frees there.
         let frees_space = drives.len() < data_fragments * copies || has_own_quota;
-        let crowded = frees_space && contents.is_crowded(space) && self.has_pack_commands();
+        let crowded = frees_space && contents.is_crowded(space);
         let returning = contents.loose + if crowded { space.soft_mark } else { 0 };
         let longest_run = self.reclaim.lock().longest_run();
         let reclaiming = self.reclaim.lock().is_active();

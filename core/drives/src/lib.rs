@@ -23,7 +23,6 @@ mod node;
 pub mod plan;
 mod reclaim;
 mod recovery;
-mod release_0_4;
 mod snapshots;
 
 pub use local::known::behind_incarnation;

@@ -17,11 +17,10 @@ use minikv_cluster::pack::{DriveMap, Drives};
 use minikv_cluster::shard::router::Router;
 use minikv_cluster::store::log_failed;
 use minikv_proto::control::DataDirSpace;
-use minikv_proto::drive::{self as wire, ask::What};
+use minikv_proto::drive::{self as wire, drive_request::What};
 use minikv_proto::entry::{self, change_packs::Change};
 use minikv_proto::row;
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
-use minikv_state::cluster_version::PACK_COMMANDS;
 use minikv_state::entry::Body;
 use minikv_storage::drive::{BLOCK_BYTES, CELL_BLOCKS, DriveError, PAGE_BLOCK_BYTES};
 use minikv_storage::log::Log;
@@ -58,7 +57,12 @@ pub struct DriveOptions {
     pub mirror: Option<Arc<MirroredDisk>>,
     /// Can forbid formatting a path, for reasons that lie outside that directory.
     pub check_location: Option<LocationCheck>,
+    /// Set if the data directory holds the store's key ring. Snapshots then check that file.
+    pub key_ids: Option<KeyIdReader>,
 }
+
+/// Returns the IDs of the keys in a key ring file.
+pub type KeyIdReader = fn(&[u8]) -> std::collections::BTreeSet<String>;
 
 /// May block.
 pub type LocationCheck = fn(&Path) -> io::Result<()>;
@@ -353,11 +357,6 @@ impl DriveNode {
     /// in a pack would take up much of what they free.
     pub(crate) fn min_packed_len(&self) -> u32 {
         self.limits.block_bytes / 64
-    }
-
-    /// A single node does not raise its cluster version for these, which would end its rollback window.
-    pub(crate) fn has_pack_commands(&self) -> bool {
-        self.router.cluster_cache.version() >= PACK_COMMANDS
     }
 
     pub(crate) fn space_of(&self, topology: Topology) -> DriveSpace {

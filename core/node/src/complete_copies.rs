@@ -45,7 +45,7 @@ fn file_in(dir: &Path) -> MirroredFile {
 }
 
 fn live_items(store: &LocalStore) -> u64 {
-    let segments = store.places.segments().into_iter();
+    let segments = store.locations.segments().into_iter();
     segments.map(|(_, _, live)| live.items).sum()
 }
 
@@ -97,7 +97,7 @@ impl Node {
             items: live_items(&self.store),
         };
         let is_damaged =
-            !self.store.damage.lines().is_empty() || !self.store.places.damage().is_empty();
+            !self.store.damage.lines().is_empty() || !self.store.locations.damage().is_empty();
         if self.transport.is_none() || complete.groups.is_empty() || is_damaged {
             return Ok(());
         }

@@ -57,7 +57,6 @@ impl Node {
     }
 
     /// Records the certificates that the server uses, for the summary.
-    #[doc(hidden)]
     pub fn update_certificates(&self, update: impl FnOnce(&mut Certificates)) {
         let mut certificates = self.certificates.lock();
         update(&mut certificates);
@@ -75,7 +74,7 @@ impl Node {
     fn reclaimable_bytes(&self) -> u64 {
         let (mut total, mut small, mut frames) = (0_u64, 0, 0_u64);
         for segment in self.log.segments() {
-            let live = self.store.places.live(segment.stream, segment.number);
+            let live = self.store.locations.live(segment.stream, segment.number);
             let bytes = packed_len(live.bytes, live.items);
             // Open segments are allocated in advance.
             total += if segment.open {
@@ -105,8 +104,7 @@ impl Node {
         total.saturating_sub(small + frames + unused_ends)
     }
 
-    /// By node ID, including this node or gateway. Nodes that are down or run an older build are missing.
-    #[doc(hidden)]
+    /// By node ID, including this node or gateway. Nodes that are down or starting are missing.
     pub fn conditions(&self) -> BoxFuture<'_, BTreeMap<u64, Condition>> {
         Box::pin(async move {
             let this = self.identity.node;

@@ -169,12 +169,16 @@ impl Node {
     /// Checks locations without reading contents. `lost`: nodes that will never return, whose
     /// copies may stay missing.
     pub fn unsettled_storage(&self, lost: &[u64]) -> Result<Vec<String>, KvError> {
-        let segments = self.store.places.segments();
+        let segments = self.store.locations.segments();
         let numbers = segments
             .iter()
             .map(|(stream, number, _)| (*stream, *number));
         let segments: Vec<_> = numbers.collect();
-        let items = self.store.places.items_in(&segments).map_err(unreadable)?;
+        let items = self
+            .store
+            .locations
+            .items_in(&segments)
+            .map_err(unreadable)?;
         let mut stored: BTreeMap<GroupId, BTreeSet<LogItem>> = BTreeMap::new();
         for (item, _) in items.into_values().flatten() {
             stored.entry(item.group()).or_default().insert(item);
@@ -223,12 +227,7 @@ impl Node {
     /// Two kinds of replicas are skipped: one with unapplied log entries, which may have dropped
     /// the frames; and one that has rejoined and not caught up, because its rows describe this
     /// node's earlier membership.
-    pub fn unlisted_missing_frames(&self) -> Result<Vec<String>, KvError> {
-        self.unlisted_missing_frames_with(&mut ReferenceCache::default())
-    }
-
-    /// Like `unlisted_missing_frames`, for frequent checks.
-    pub fn unlisted_missing_frames_with(
+    pub fn unlisted_missing_frames(
         &self,
         cache: &mut ReferenceCache,
     ) -> Result<Vec<String>, KvError> {
@@ -287,7 +286,6 @@ impl Node {
     }
 
     /// The IDs of the bucket snapshots that have cuts in this node's replicas.
-    #[doc(hidden)]
     pub fn snapshots_with_cuts(&self) -> Result<BTreeSet<u64>, KvError> {
         let mut found = BTreeSet::new();
         for group in self.router.groups.all() {

@@ -35,7 +35,7 @@ impl Inner {
         request: request::What,
     ) -> Result<response::What, reply::What> {
         if from.is_gateway() {
-            let version = self.cluster_cache.version();
+            let version = self.needed_version();
             self.gateways.is_admitted(from, version).map_err(failed)?;
             if !is_open_to_gateways(&request) {
                 return Err(failed(NotServed::NotForClients));

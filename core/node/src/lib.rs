@@ -19,45 +19,16 @@
 
 mod background;
 pub mod backup;
-#[cfg(test)]
-mod backup_drives_tests;
-#[cfg(test)]
-mod balance_tests;
 mod boot;
-#[cfg(test)]
-mod changes_tests;
 mod cluster;
-#[cfg(test)]
-mod cluster_tests;
 mod complete_copies;
 mod condition;
 mod consistency_check;
 mod control_requests;
-#[cfg(test)]
-mod copies_tests;
-#[cfg(test)]
-mod drives_tests;
 mod exclusion;
-#[cfg(test)]
-mod full_disk_tests;
 mod gateways;
-#[cfg(test)]
-mod head_many_tests;
 mod hint_file;
-#[cfg(test)]
-mod identity_tests;
-#[cfg(test)]
-mod index_tests;
-#[cfg(test)]
-mod jobs_tests;
-#[cfg(test)]
-mod lifecycle_tests;
-#[cfg(test)]
-mod listing_tests;
-#[cfg(test)]
-mod lost_majority_tests;
-#[cfg(test)]
-mod mirror_tests;
+mod migration;
 mod object_counts;
 mod options;
 mod owner_mark;
@@ -65,31 +36,9 @@ mod pack_rows;
 mod peer_keys;
 mod peer_requests;
 mod proposal_dedup;
-#[cfg(test)]
-mod put_round_tests;
-#[cfg(test)]
-mod quota_tests;
-#[cfg(test)]
-mod raft_tests;
-#[cfg(test)]
-mod read_tests;
 mod recover;
-#[cfg(test)]
-mod recover_drives_tests;
-#[cfg(test)]
-mod rejected_start_tests;
 mod round_trips;
 mod running;
-#[cfg(test)]
-mod sim_tests;
-#[cfg(test)]
-mod sleep_tests;
-#[cfg(test)]
-mod slow_link_tests;
-#[cfg(test)]
-mod snapshot_resume_tests;
-#[cfg(test)]
-mod spare_stage_tests;
 pub mod standby;
 mod start;
 mod start_cleanup;
@@ -97,27 +46,13 @@ mod start_error;
 mod start_groups;
 mod status;
 mod storage;
-#[cfg(test)]
-mod tests;
 mod time_file;
 mod timekeeping;
-#[cfg(test)]
-mod timekeeping_tests;
-#[cfg(test)]
-mod transact_tests;
 mod transport;
-#[cfg(test)]
-mod ttl_tests;
-#[cfg(test)]
-mod unlink_tests;
 mod upkeep;
-#[cfg(test)]
-mod upkeep_drives_tests;
-#[cfg(test)]
-mod write_batch_tests;
 
 pub use background::ScrubCounts;
-pub use boot::identity::{StoredNode, stored_node, stored_version};
+pub use boot::identity::{StoredNode, stored_node};
 pub use boot::new_directory;
 pub use cluster::{
     CheckedOverview, ClusterError, ClusterNode, DiskOverview, GroupOverview, Handover, Move,
@@ -131,13 +66,14 @@ pub use minikv_proto::row::{MemberRole, NodeState};
 pub use minikv_state::cluster_version::ClusterVersion;
 pub use minikv_storage::log::FsyncPolicy;
 pub use options::{Cluster, EngineKind, Founders, Joining, Limits, NodeOptions, Presence};
-#[doc(hidden)]
 pub use pack_rows::PackRows;
 pub use recover::{LostEntry, RecoverError, Recovery, recover, recover_all};
 pub use running::Node;
 pub use start::lock;
 pub use start_error::StartError;
 pub use status::{GroupStatus, NodeMetrics, NodeStatus, ReplicaStatus};
-#[doc(hidden)]
 pub use transport::reencode_message;
 pub use upkeep::{DamageReport, Phase, Upkeep, UpkeepReport};
+
+#[cfg(test)]
+mod tests;

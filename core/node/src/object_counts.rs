@@ -51,7 +51,6 @@ impl Node {
     }
 
     /// The usage of all users, and that of the audit trail.
-    #[doc(hidden)]
     pub fn store_usage(&self) -> BoxFuture<'_, Result<(Usage, Usage), KvError>> {
         Box::pin(async move {
             let audit = self.router.directory()?.query(find_audit_tenant).await?;

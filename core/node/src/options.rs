@@ -211,6 +211,12 @@ impl NodeOptions {
         }
     }
 
+    /// The version that all nodes and gateways must support. It is lower than `OLDEST` only in tests
+    /// that simulate an older build.
+    pub(super) fn oldest_version(&self) -> ClusterVersion {
+        ClusterVersion::OLDEST.min(self.newest_version)
+    }
+
     /// The first voters of every group, ascending. A node that joins has none: it forms no group.
     pub(super) fn first_voters(&self, this: NodeId) -> Vec<NodeId> {
         match &self.cluster {

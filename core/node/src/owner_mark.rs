@@ -1,4 +1,4 @@
-//! Ties `log/`, `places/` and each group's directory to their node.
+//! Ties `log/`, `locations/` and each group's directory to their node.
 //!
 //! Each of them decides what is garbage in the others, so one from another node would have live data
 //! deleted. A mark is an empty file whose name identifies the owner: it cannot be torn, and a directory

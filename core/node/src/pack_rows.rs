@@ -9,7 +9,6 @@ use minikv_storage::engine::{EngineError, unreadable};
 use super::Node;
 
 /// The rows of the groups that a node leads.
-#[doc(hidden)]
 #[derive(Default, Debug)]
 pub struct PackRows {
     pub groups: usize,
@@ -35,7 +34,6 @@ impl PackRows {
 
 impl Node {
     /// Adds the rows of the groups that this node leads.
-    #[doc(hidden)]
     pub fn collect_pack_rows(&self, rows: &mut PackRows) -> Result<(), KvError> {
         let mut led = self.router.groups.data().filter(|group| group.leads());
         led.try_for_each(|group| rows.add(&group).map_err(unreadable))

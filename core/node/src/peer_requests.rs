@@ -23,15 +23,18 @@ use minikv_cluster::replica::SnapshotError;
 use minikv_cluster::replica::peers::PeerFailure;
 use minikv_drives::DriveManager;
 use minikv_proto::drive;
-use minikv_proto::peer::{self, ask, proposed, reply};
+use minikv_proto::peer::{self, peer_request, proposed, reply};
 use minikv_proto::standby::{Compare, Difference};
 use minikv_proto::{backup, row};
+use minikv_state::cluster_version::ClusterVersion;
 
 use super::boot::diverged::{self, DIVERGED};
+use super::boot::exchange::ExchangeError;
 use super::boot::known::voters_to_ask;
 use super::boot::positions;
 use super::cluster::HostError;
-use super::transport::Inner;
+use super::migration::NO_BOOT;
+use super::transport::{Inner, TransportPeers};
 
 /// Requests for the node as a whole rather than for one of its replicas.
 pub(super) trait NodeService: Send + Sync {
@@ -40,13 +43,13 @@ pub(super) trait NodeService: Send + Sync {
     /// Durably records that the replica has caught up since rejoining, if it has.
     fn note_caught_up(&self, group: GroupId) -> BoxFuture<'_, Result<(), HostError>>;
     /// The members of a group, if this node leads it.
-    fn members(&self, group: GroupId) -> BoxFuture<'_, peer::MembersAre>;
+    fn members(&self, group: GroupId) -> BoxFuture<'_, peer::MembersResponse>;
     /// Reports which cluster versions this build supports and, if requested, locks older builds out
     /// of the disk.
     fn versions(
         &self,
         asked: peer::Versions,
-    ) -> BoxFuture<'_, Result<peer::VersionsAre, HostError>>;
+    ) -> BoxFuture<'_, Result<peer::VersionsResponse, HostError>>;
     /// The state of this node's disk and replicas, for `cluster status`.
     fn report(&self) -> Result<peer::NodeReport, HostError>;
     /// `None` while the node starts or stops.
@@ -56,11 +59,14 @@ pub(super) trait NodeService: Send + Sync {
     /// Reports this node's state for each group, after the loss of a majority.
     fn survey(&self, asked: peer::Survey) -> BoxFuture<'_, Result<peer::Surveyed, HostError>>;
     /// Holds groups for a backup, or reads them.
-    fn backup(&self, asked: backup::Ask) -> BoxFuture<'_, Result<backup::Answer, HostError>>;
+    fn backup(
+        &self,
+        asked: backup::BackupRequest,
+    ) -> BoxFuture<'_, Result<backup::Answer, HostError>>;
     /// Compares held rows with those of a standby.
     fn compare(&self, request: Compare) -> BoxFuture<'_, Result<Difference, HostError>>;
     /// Serves a request about drives or packs.
-    fn drive(&self, asked: drive::Ask) -> BoxFuture<'_, Result<drive::Answer, HostError>>;
+    fn drive(&self, asked: drive::DriveRequest) -> BoxFuture<'_, Result<drive::Answer, HostError>>;
     /// This node's drives, once they are open.
     fn drives(&self) -> Option<Arc<DriveManager>>;
     /// Continues without the nodes that were declared lost.
@@ -87,13 +93,16 @@ pub(super) fn not_known_here(node: NodeId) -> reply::What {
 }
 
 /// Requests that a removed node may still make, so that it learns of its removal.
-fn concerns_removed_nodes(what: &ask::What) -> bool {
-    matches!(what, ask::What::Boot(_) | ask::What::Directory(_))
+fn concerns_removed_nodes(what: &peer_request::What) -> bool {
+    matches!(
+        what,
+        peer_request::What::Boot(_) | peer_request::What::Directory(_)
+    )
 }
 
 /// Whether the request asks for a vote or tells this node to campaign.
-fn concerns_votes(what: &ask::What) -> bool {
-    use ask::What::{PreVote, Transfer, Vote};
+fn concerns_votes(what: &peer_request::What) -> bool {
+    use peer_request::What::{PreVote, Transfer, Vote};
     matches!(what, Vote(_) | PreVote(_) | Transfer(_))
 }
 
@@ -134,25 +143,30 @@ impl Inner {
 
     /// Handles a request from a peer. `boot` is the sender's boot number.
     pub(super) async fn answer(
-        &self,
+        self: &Arc<Self>,
         from: NodeId,
         boot: u64,
         group: u32,
-        what: ask::What,
+        what: peer_request::What,
     ) -> reply::What {
         if from.is_gateway() {
-            if let ask::What::Greet(greet) = what {
+            if let peer_request::What::Greet(greet) = what {
                 return self.greeted(from, greet);
             }
             let id = GroupId(u16::try_from(group).unwrap_or(u16::MAX));
-            let needed = self.cluster_cache.version();
+            let needed = self.needed_version();
             if let Err(why) = self.gateways.may_ask(from, id, &what, needed) {
                 return failed(why);
             }
         }
-        if let ask::What::Boot(asked) = what {
-            let answer = Box::pin(self.boots.answer(from, asked)).await;
+        if let peer_request::What::Boot(asked) = what {
+            let answer = Box::pin(self.confirm_boot(from, asked)).await;
             return answer.map_or_else(failed, reply::What::Booted);
+        }
+        // A node that has been upgraded since its last boot sends this first.
+        let is_upgrade_check = boot == NO_BOOT && matches!(what, peer_request::What::Directory(_));
+        if !is_upgrade_check && let Err(error) = self.boots.builds.reject_if_too_old(from) {
+            return failed(error);
         }
         if self.boots.refuses(from) {
             return failed(self.boots.recovered().words(from));
@@ -165,45 +179,50 @@ impl Inner {
         };
         let service = self.service.read().clone();
         let what = match (what, service) {
-            (ask::What::Directory(asked), _) => {
-                return reply::What::Directory(self.cluster_cache.to_wire(asked.known_digest));
+            (peer_request::What::Directory(asked), _) => {
+                return reply::What::Directory(peer::DirectoryResponse {
+                    newest: self.boots.builds.newest.0,
+                    ..self.cluster_cache.to_wire(asked.known_digest)
+                });
             }
-            (ask::What::ReadTerms(asked), _) => return reply::What::Terms(self.terms(asked).await),
-            (ask::What::Heartbeat(heartbeat), _) => {
+            (peer_request::What::ReadTerms(asked), _) => {
+                return reply::What::Terms(self.terms(asked).await);
+            }
+            (peer_request::What::Heartbeat(heartbeat), _) => {
                 return reply::What::Sleeping(self.sleep(&heartbeat));
             }
-            (ask::What::Join(peer::Join { node: Some(node) }), Some(service)) => {
+            (peer_request::What::Join(peer::Join { node: Some(node) }), Some(service)) => {
                 let joined = service.admit(node).await;
                 return joined.map_or_else(failed, reply::What::Joined);
             }
-            (ask::What::Versions(asked), Some(service)) => {
+            (peer_request::What::Versions(asked), Some(service)) => {
                 let versions = service.versions(asked).await;
                 return versions.map_or_else(failed, reply::What::Versions);
             }
-            (ask::What::Report(_), Some(service)) => {
+            (peer_request::What::Report(_), Some(service)) => {
                 return service.report().map_or_else(failed, reply::What::Report);
             }
-            (ask::What::Survey(asked), Some(service)) => {
+            (peer_request::What::Survey(asked), Some(service)) => {
                 let surveyed = service.survey(asked).await;
                 return surveyed.map_or_else(failed, reply::What::Surveyed);
             }
-            (ask::What::GoOn(asked), Some(service)) => {
+            (peer_request::What::GoOn(asked), Some(service)) => {
                 let goes_on = service.go_on(asked).await;
                 return goes_on.map_or_else(failed, |()| reply::What::GoesOn(peer::GoesOn {}));
             }
-            (ask::What::Backup(asked), Some(service)) => {
+            (peer_request::What::Backup(asked), Some(service)) => {
                 let answer = service.backup(asked).await;
                 return answer.map_or_else(failed, reply::What::Backup);
             }
-            (ask::What::Drive(asked), Some(service)) => {
+            (peer_request::What::Drive(asked), Some(service)) => {
                 let answer = service.drive(asked).await;
                 return answer.map_or_else(failed, reply::What::Drive);
             }
-            (ask::What::Host(asked), Some(service)) => {
+            (peer_request::What::Host(asked), Some(service)) => {
                 let hosted = service.host(group, asked).await;
                 return hosted.map_or_else(failed, |()| reply::What::Hosted(peer::Hosted {}));
             }
-            (confirm @ ask::What::Confirm(_), Some(service)) => {
+            (confirm @ peer_request::What::Confirm(_), Some(service)) => {
                 // Record that the replica has caught up before it confirms: it can then be
                 // admitted, and must be able to vote after any crash.
                 if let Err(error) = service.note_caught_up(group).await {
@@ -211,10 +230,10 @@ impl Inner {
                 }
                 confirm
             }
-            (ask::What::Members(_), Some(service)) => {
+            (peer_request::What::Members(_), Some(service)) => {
                 return reply::What::Members(service.members(group).await);
             }
-            (ask::What::Leading(_), _) => {
+            (peer_request::What::Leading(_), _) => {
                 let groups = self.groups.read().clone();
                 return reply::What::Leading(groups.map_or_else(Default::default, |groups| {
                     balance::led(&groups, &self.cluster_cache)
@@ -224,7 +243,11 @@ impl Inner {
         };
         match self.member(group) {
             Some(member) => self.answer_for_member(&member, from, boot, what).await,
-            None if matches!(what, ask::What::Piece(_) | ask::What::Payloads(_)) => {
+            None if matches!(
+                what,
+                peer_request::What::Piece(_) | peer_request::What::Payloads(_)
+            ) =>
+            {
                 reply::What::CheckpointGone(peer::CheckpointGone {})
             }
             None => failed(format!(
@@ -232,6 +255,26 @@ impl Inner {
                 self.node.0
             )),
         }
+    }
+
+    async fn confirm_boot(
+        self: &Arc<Self>,
+        from: NodeId,
+        asked: peer::Boot,
+    ) -> Result<peer::Booted, ExchangeError> {
+        let (boot, newest) = (asked.number, asked.newest);
+        let answer = self.boots.answer(from, asked).await?;
+        // A node that is rejected for another reason must learn of that.
+        if answer.instead.is_none() && self.is_peer(from) {
+            let peers = TransportPeers(self.clone());
+            self.boots.builds.check(&peers, from, boot, newest).await?;
+        }
+        Ok(answer)
+    }
+
+    /// The cluster version that a gateway must support.
+    pub(super) fn needed_version(&self) -> ClusterVersion {
+        self.cluster_cache.version().max(self.boots.builds.oldest)
     }
 
     pub(super) fn member_of_wire(&self, group: u32) -> Option<Arc<Group>> {
@@ -270,14 +313,14 @@ impl Inner {
         member: &Arc<Group>,
         from: NodeId,
         boot: u64,
-        what: ask::What,
+        what: peer_request::What,
     ) -> reply::What {
         if diverged::replaces_committed(member, &what) && self.may_take_part(member) {
             Box::pin(diverged::stop(member, &self.boots)).await;
             return failed(DIVERGED);
         }
         match what {
-            ask::What::Vote(vote) | ask::What::PreVote(vote)
+            peer_request::What::Vote(vote) | peer_request::What::PreVote(vote)
                 if !self.vote_guard.supports(member.id, vote.last) =>
             {
                 failed(
@@ -286,20 +329,20 @@ impl Inner {
             }
             // The proposal may have been rejected before this node restarted, and must not be
             // committed now.
-            ask::What::Propose(propose) if propose.to_boot != self.boots.own().number => {
+            peer_request::What::Propose(propose) if propose.to_boot != self.boots.own().number => {
                 let why = "the proposal was sent to this node before it restarted".to_owned();
                 reply::What::Proposed(peer::Proposed {
                     outcome: Some(proposed::Outcome::Refused(why)),
                     leader: 0,
                 })
             }
-            ask::What::Propose(propose) => {
+            peer_request::What::Propose(propose) => {
                 reply::What::Proposed(member.propose_for_peer(propose).await)
             }
-            ask::What::ReadIndex(_) => {
+            peer_request::What::ReadIndex(_) => {
                 reply::What::ReadAt(Box::pin(member.read_index_for_peer()).await)
             }
-            ask::What::StoreFrame(asked) => {
+            peer_request::What::StoreFrame(asked) => {
                 // A claim would count this node's copy of the frame, which is unsafe if the disk
                 // was restored from an old copy.
                 if !self.may_take_part(member) {
@@ -309,30 +352,32 @@ impl Inner {
                     Box::pin(receive::store_frame_for_peer(member, asked)).await,
                 )
             }
-            ask::What::FetchFrame(asked) => {
+            peer_request::What::FetchFrame(asked) => {
                 let fetched = Box::pin(fetch::frame_for_peer(member, asked)).await;
                 fetched.map_or_else(failed, reply::What::Fetched)
             }
-            ask::What::FetchPayload(asked) => {
+            peer_request::What::FetchPayload(asked) => {
                 let fetched = Box::pin(fetch::payload_for_peer(member, asked)).await;
                 fetched.map_or_else(failed, reply::What::Fetched)
             }
-            ask::What::Confirm(_) => {
+            peer_request::What::Confirm(_) => {
                 if !self.may_take_part(member) {
                     return failed(NOT_CONFIRMED);
                 }
                 let confirmed = Box::pin(completeness::for_leader(member)).await;
                 confirmed.map_or_else(failed, reply::What::Confirmed)
             }
-            ask::What::Rows(asked) => {
+            peer_request::What::Rows(asked) => {
                 reply::What::Rows(Box::pin(member.rows_for_node(Some(from), asked)).await)
             }
-            ask::What::Touch(asked) => reply::What::Touched(keepalive::for_peer(member, asked)),
-            ask::What::Piece(asked) => {
+            peer_request::What::Touch(asked) => {
+                reply::What::Touched(keepalive::for_peer(member, asked))
+            }
+            peer_request::What::Piece(asked) => {
                 let piece = Box::pin(member.replica.outgoing_snapshots.piece(asked)).await;
                 piece.map_or_else(not_sent, reply::What::Piece)
             }
-            ask::What::Payloads(asked) => {
+            peer_request::What::Payloads(asked) => {
                 let payloads = Box::pin(member.replica.outgoing_snapshots.payloads(asked)).await;
                 // A former leader that has left the group meanwhile would report its payloads as dropped.
                 if member.is_remote() {
@@ -340,19 +385,22 @@ impl Inner {
                 }
                 payloads.map_or_else(not_sent, reply::What::Payloads)
             }
-            ask::What::Install(asked) => {
+            peer_request::What::Install(asked) => {
                 if !self.may_take_part(member) {
                     return failed(NOT_CONFIRMED);
                 }
                 let installed = member.install_for_peer(from, asked);
                 installed.map_or_else(failed, reply::What::Installed)
             }
-            ask::What::HandOver(asked) => {
+            peer_request::What::HandOver(asked) => {
                 let done = Box::pin(balance::hand_over(member, NodeId(asked.to))).await;
                 reply::What::HandedOver(peer::HandedOver { done })
             }
-            ask::What::BringBack(_) => {
-                if !self.may_take_part(member) || !self.boots.is_newest(from, boot) {
+            peer_request::What::BringBack(_) => {
+                if !self.may_take_part(member)
+                    || !self.boots.is_newest(from, boot)
+                    || !self.boots.builds.has_passed(from)
+                {
                     return failed("a boot is not confirmed yet");
                 }
                 let brought = Box::pin(member.snapshot_for_repair()).await;
@@ -388,14 +436,14 @@ impl Inner {
 
     /// Whether this node may send this request. Until its boot is confirmed, it neither campaigns
     /// nor requests a repair.
-    pub(super) fn may_ask(&self, group: GroupId, what: &ask::What) -> bool {
+    pub(super) fn may_ask(&self, group: GroupId, what: &peer_request::What) -> bool {
         match what {
-            ask::What::Vote(vote) | ask::What::PreVote(vote) => {
+            peer_request::What::Vote(vote) | peer_request::What::PreVote(vote) => {
                 self.member(group)
                     .is_some_and(|member| self.may_take_part(&member) && member.may_vote())
                     && self.vote_guard.supports(group, vote.last)
             }
-            ask::What::BringBack(_) => self
+            peer_request::What::BringBack(_) => self
                 .member(group)
                 .is_some_and(|member| self.may_take_part(&member)),
             _ => true,

@@ -397,7 +397,7 @@ async fn give_up_lost(
                 index: lost.index,
                 term,
             };
-            let removed = storage.store.places.remove(&LogItem::Payload(payload));
+            let removed = storage.store.locations.remove(&LogItem::Payload(payload));
             removed.map_err(failed(id))?;
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::NodeId;
-use minikv_proto::peer::ask;
+use minikv_proto::peer::peer_request;
 use parking_lot::Mutex;
 
 /// The estimate is the shortest of this many samples, so a pause or a busy moment does not raise it.
@@ -17,8 +17,8 @@ const VALID_FOR: Duration = Duration::from_secs(30);
 pub(crate) struct RoundTrips(Mutex<BTreeMap<NodeId, ([Duration; SAMPLES], Instant)>>);
 
 /// Whether the response time of this request is usually only the network's.
-pub(crate) fn is_sample(what: &ask::What) -> bool {
-    use ask::What;
+pub(crate) fn is_sample(what: &peer_request::What) -> bool {
+    use peer_request::What;
     match what {
         What::Append(append) => append.entries.is_empty(),
         What::Boot(_) | What::Greet(_) | What::PreVote(_) | What::ReadTerms(_) => true,

@@ -113,7 +113,6 @@ impl Node {
     }
 
     /// Like `start`, but no TTL, lifecycle rule, upload expiry or snapshot schedule takes effect.
-    #[doc(hidden)]
     pub fn start_trial(
         env: Env,
         mut options: NodeOptions,
@@ -257,7 +256,6 @@ impl Node {
     }
 
     /// The same on all nodes and gateways of a store. A restored backup has a new one.
-    #[doc(hidden)]
     pub fn cluster_id(&self) -> u128 {
         self.identity.cluster
     }
@@ -299,7 +297,7 @@ impl Node {
     }
 
     /// Expires everything that is due under the lifecycle rules.
-    pub async fn expire_now(&self) -> Result<(), KvError> {
+    pub(crate) async fn expire_now(&self) -> Result<(), KvError> {
         match &self.walker {
             Some(walker) => walker.round(&self.router).await,
             None => Ok(()),

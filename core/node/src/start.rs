@@ -13,7 +13,8 @@
 //! * the file `hosted` lists the groups to open. The remains of a removed group are deleted before
 //!   the others open;
 //! * a node does not wait for its peers: it participates at once, and a new cluster is founded in
-//!   the background. Only a group's sole voter waits, for a few seconds (`boot::sole_voter`).
+//!   the background. Only a group's sole voter (`boot::sole_voter`) and a node that joins or migrates
+//!   (`migration`) wait, for a few seconds at most.
 //!
 //! Elsewhere: log, location index and engines (`storage`), starting a group (`start_groups`).
 
@@ -42,6 +43,7 @@ use minikv_storage::log::{DamageScope, Log};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::boot::builds::Builds;
 use super::boot::exchange::BootExchange;
 use super::boot::identity::{self, Identity, OpenedIdentity};
 use super::boot::markers::Markers;
@@ -54,9 +56,11 @@ use super::owner_mark::DirectoryOwner;
 use super::running::{Node, NodeComponents, stop_groups};
 use super::start_cleanup::{LOCK, StartCleanup};
 use super::start_groups::{hosted_groups, start_groups};
-use super::storage::{self, Storage, checkpoint_limits, is_place_of};
+use super::storage::{self, Storage, checkpoint_limits, is_location_of};
 use super::transport::Transport;
-use super::{EngineKind, NodeOptions, StartError, background, peer_keys, time_file, timekeeping};
+use super::{
+    EngineKind, NodeOptions, StartError, background, migration, peer_keys, time_file, timekeeping,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum StartPurpose {
@@ -202,10 +206,12 @@ async fn open_directory(
             storage::check_room_for_new(disk, &options)?;
         }
     }
+    migration::check_peers(&env, &options).await?;
     let booted = begin_boot(&env, &options).await?;
     // Do this before any slow step: other starting nodes need this node's confirmation.
     let transport = if options.cluster.is_some() {
         footprint.keep();
+        migration::lock_out_older_releases(disk, &options).await?;
         Some(start_transport(&env, &options, &booted).await?)
     } else {
         None
@@ -225,13 +231,20 @@ async fn open_directory(
     if let Some(transport) = &transport {
         committed_file::load(disk, dir, &registry);
         transport.guard_replication(&registry);
+    } else {
+        // As late as possible, so that the old release can still open a store that this one cannot.
+        migration::lock_out_older_releases(disk, &options).await?;
     }
     let replayed = start_groups(&registry, &storage, &voters).await?;
     if let Some(transport) = transport.as_ref().filter(|_| booted.is_rejoining) {
         transport.wait_if_sole_voter(&registry).await;
     }
     match &transport {
-        Some(transport) => serve_peers(transport, &host, &registry),
+        Some(transport) => {
+            // An offline export reaches no other node, so its requests to them must fail at once.
+            let is_offline = options.drives.read_only.is_some();
+            serve_peers(transport, &host, &registry, is_offline);
+        }
         None => founding::found(&host).await?,
     }
     // Last, because a label ties a drive to this data directory, which a failed first start removes.
@@ -348,7 +361,8 @@ async fn start_transport(
     let first = options.first_peers();
     let founders = first.iter().copied().collect();
     let boots = BootExchange::open(env.disk.clone(), dir, identity.node, boots, founders)?;
-    let boots = boots.with_jobs(booted.jobs.clone());
+    let mut boots = boots.with_jobs(booted.jobs.clone());
+    boots.builds = Builds::new(options.oldest_version(), options.newest_version);
     let presence = &options.presence;
     let addresses = boots
         .set_addresses(&presence.address, &presence.peers)
@@ -469,7 +483,7 @@ fn schedule_repairs(storage: &Storage, dir: &Path, booted: &BootState, registry:
     super::complete_copies::schedule_searches(storage, dir, booted.boots.boot.number, registry);
     for damage in &storage.recovered.damage {
         if let DamageScope::Item(item) = damage.scope
-            && is_place_of(&storage.store, &item, damage)
+            && is_location_of(&storage.store, &item, damage)
             && let Some(group) = registry.find(item.group())
         {
             group.replica.repair_queue.push_damaged_item(item);
@@ -512,13 +526,20 @@ fn drive_context(
     })
 }
 
-fn serve_peers(transport: &Transport, host: &Arc<GroupHost>, registry: &Arc<Registry>) {
+fn serve_peers(
+    transport: &Transport,
+    host: &Arc<GroupHost>,
+    registry: &Arc<Registry>,
+    is_offline: bool,
+) {
     let service = Arc::new(Arc::downgrade(host));
     for group in registry.all() {
         group.set_others(host.others());
     }
-    let weak = Arc::downgrade(host);
-    registry.set_remote_groups(Box::new(move |id| weak.upgrade()?.remote_group(id)));
+    if !is_offline {
+        let weak = Arc::downgrade(host);
+        registry.set_remote_groups(Box::new(move |id| weak.upgrade()?.remote_group(id)));
+    }
     transport.serve(registry.clone(), service);
 }
 

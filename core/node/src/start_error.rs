@@ -89,6 +89,17 @@ pub enum StartError {
         /// The newest format that this version reads.
         known: u32,
     },
+    /// A running peer cannot share a cluster with this release.
+    #[error(
+        "this release needs cluster version {needed}, but node {node} is running with version {found}. No stored data was changed. For a rolling upgrade, first {step}. Otherwise, stop all nodes, and then start this release on each. A new node can finish joining with the release that the others run"
+    )]
+    OldCluster {
+        node: u64,
+        found: u32,
+        needed: u32,
+        /// What a rolling upgrade still needs.
+        step: &'static str,
+    },
     /// A disk operation failed.
     #[error("{what}")]
     Io {
@@ -120,7 +131,7 @@ pub enum StartError {
     /// A group's rows or the location index cannot be read.
     #[error("the state cannot be read: {of}: {cause}")]
     State {
-        /// The group, or `places`.
+        /// The group, or `locations`.
         of: String,
         /// The engine's error.
         #[source]
@@ -162,7 +173,7 @@ impl StartError {
     }
 
     /// Returns a function that wraps an error from reading the rows of `of`, which is a group or
-    /// `places`.
+    /// `locations`.
     pub(super) fn state<E>(of: impl ToString) -> impl Fn(E) -> StartError
     where
         E: Into<Box<dyn Error + Send + Sync>>,

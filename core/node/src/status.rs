@@ -10,7 +10,7 @@ use minikv_base::types::lifecycle::LifecycleCounts;
 use minikv_cluster::group::{Group, MemberStatus};
 use minikv_cluster::leader::lifecycle::Walker;
 use minikv_storage::engine::damage::RepairedFile;
-use minikv_storage::engine::run_store::BytesWritten;
+use minikv_storage::engine::sstable_store::BytesWritten;
 use minikv_storage::log::{Stream, StreamMetrics};
 
 use super::Node;
@@ -164,6 +164,19 @@ impl Node {
         refused.or_else(|| self.exclusion.reason())
     }
 
+    /// Whether `refused` is set because the node was removed from the cluster.
+    pub fn is_removed(&self) -> bool {
+        let has_other_cause = self
+            .transport
+            .as_ref()
+            .is_some_and(|transport| transport.boots().exclusion().is_some());
+        let is_gone = self
+            .router
+            .cluster_cache
+            .with(|known| known.is_gone(self.identity.node));
+        is_gone && !has_other_cause && self.exclusion.reason().is_some()
+    }
+
     pub(crate) fn damage_lines(&self) -> Vec<String> {
         let mut damage = self.store.damage.lines();
         damage.append(&mut self.missing_files());
@@ -178,7 +191,7 @@ impl Node {
                 damage.push(format!("{}: {}: {}", group.id, found.file, found.what));
             }
         }
-        for found in self.store.places.damage() {
+        for found in self.store.locations.damage() {
             damage.push(format!("places: {}: {}", found.file, found.what));
         }
         damage
@@ -199,7 +212,7 @@ impl Node {
             let files = group.replica.engine.repaired();
             repaired.extend(files.into_iter().map(|file| line(&group.id, &file)));
         }
-        let files = self.store.places.repaired();
+        let files = self.store.locations.repaired();
         repaired.extend(files.into_iter().map(|file| line(&"places", &file)));
         let metrics = self.metrics();
         NodeStatus {
@@ -275,7 +288,7 @@ impl Node {
                 all += group.replica.engine.written();
                 all
             }),
-            places_written: self.store.places.store().written(),
+            places_written: self.store.locations.store().written(),
             compaction_moved: self.compaction_moved.load(Ordering::Relaxed),
             scrub: self.scrub_counts(),
         }

@@ -33,8 +33,8 @@ use minikv_storage::engine::merge::Merger;
 use minikv_storage::engine::native::Native;
 #[cfg(feature = "rocksdb")]
 use minikv_storage::engine::rocksdb_table::RocksDb;
-use minikv_storage::engine::run_store::{IfMissing, RunStore, StoreOptions};
 use minikv_storage::engine::sled_table::Sled;
+use minikv_storage::engine::sstable_store::{IfMissing, SstableStore, StoreOptions};
 use minikv_storage::engine::table::Database;
 use minikv_storage::engine::{Engine, EngineError};
 use minikv_storage::log::{
@@ -157,7 +157,7 @@ impl Storage {
             let budget = OverlayBudget::new(overlay as usize);
             let merger = new_merger();
             let log_dir = dir.join("log");
-            let places = StoreOptions {
+            let locations = StoreOptions {
                 disk: env.disk.clone(),
                 dir: dir.join("places"),
                 twins: true,
@@ -169,8 +169,8 @@ impl Storage {
                 },
                 cache: cache.clone(),
             };
-            let places = LocationIndex::open(places, budget.clone(), merger.clone());
-            let places = places.await.map_err(StartError::state("places"))?;
+            let locations = LocationIndex::open(locations, budget.clone(), merger.clone());
+            let locations = locations.await.map_err(StartError::state("places"))?;
             // The log may still hold items of a group that has left this node.
             let hosted = HostedGroups::read(&*env.disk, dir).await?;
             let is_hosted = |group| hosted.as_ref().is_none_or(|hosted| hosted.is_hosted(group));
@@ -180,11 +180,16 @@ impl Storage {
                 if !is_hosted(seen.item.group()) {
                     return;
                 }
-                match (places.insert_recovered(&seen.item, seen.place), seen.item) {
+                match (
+                    locations.insert_recovered(&seen.item, seen.location),
+                    seen.item,
+                ) {
                     (Ok(_), LogItem::Frame { chunk, .. }) => {
                         unchecked.stages.insert((chunk.vshard, chunk.stage));
                     }
-                    (Ok(true), LogItem::Payload(payload)) if seen.place.stream == Stream::Blob => {
+                    (Ok(true), LogItem::Payload(payload))
+                        if seen.location.stream == Stream::Blob =>
+                    {
                         unchecked.payloads.insert(payload);
                     }
                     (Ok(_), LogItem::Payload(_)) => {}
@@ -196,7 +201,8 @@ impl Storage {
                 if_records_lost,
                 ..log_options(options, overlay)
             };
-            let opened = Log::open(env, &log_dir, log_options, places.complete(), &mut seen).await;
+            let opened =
+                Log::open(env, &log_dir, log_options, locations.complete(), &mut seen).await;
             let (log, recovered) = opened.map_err(|error| match error {
                 LogError::SegmentsLost { .. } => StartError::LogIncomplete {
                     dir: dir.display().to_string(),
@@ -206,7 +212,7 @@ impl Storage {
             })?;
             let followed = match fault {
                 Some(error) => Err(error),
-                None => follow_log(&places, &recovered).await,
+                None => follow_log(&locations, &recovered).await,
             };
             if let Err(error) = followed {
                 // The caller may remove the directory, so no log task may still write to it.
@@ -215,7 +221,7 @@ impl Storage {
                 }
                 return Err(StartError::state("places")(error));
             }
-            let store = Arc::new(LocalStore::new(log.clone(), places));
+            let store = Arc::new(LocalStore::new(log.clone(), locations));
             store.note_recovered(unchecked);
             for lost in &recovered.lost {
                 store.damage.note_segment(lost, true);
@@ -229,7 +235,7 @@ impl Storage {
             for damage in &recovered.damage {
                 match damage.scope {
                     // If the item has since been moved or deleted, only these bytes are damaged.
-                    DamageScope::Item(item) if is_place_of(&store, &item, damage) => {
+                    DamageScope::Item(item) if is_location_of(&store, &item, damage) => {
                         store.damage.note_item(item, damage.to_string());
                     }
                     _ => store.damage.note_spot(damage.to_string()),
@@ -328,7 +334,7 @@ impl Storage {
             if let Some(purged) = purged {
                 // Opening an outdated checkpoint would remove the files of the newer one.
                 let stored =
-                    RunStore::stored_applied(store.clone()).map_err(StartError::state(id))?;
+                    SstableStore::stored_applied(store.clone()).map_err(StartError::state(id))?;
                 let mark = AppliedMark::decode(stored.as_ref()).map_err(StartError::state(id))?;
                 if mark.at.is_none_or(|at| at.index < purged.index) {
                     return Err(StartError::CheckpointMissing(id));
@@ -393,9 +399,9 @@ impl Storage {
 }
 
 /// Removes the locations of entries and batches that the log has lost.
-async fn follow_log(places: &LocationIndex, recovered: &Recovered) -> Result<(), EngineError> {
+async fn follow_log(locations: &LocationIndex, recovered: &Recovered) -> Result<(), EngineError> {
     for truncated in &recovered.truncated {
-        places.remove_if(&truncated.item, truncated.place)?;
+        locations.remove_if(&truncated.item, truncated.location)?;
     }
     let end_of = |stream| {
         let cut = recovered.ends.iter().find(|cut| cut.stream == stream);
@@ -405,14 +411,16 @@ async fn follow_log(places: &LocationIndex, recovered: &Recovered) -> Result<(),
         meta: end_of(Stream::Meta),
         blob: end_of(Stream::Blob),
     };
-    places.rewind(ends).await
+    locations.rewind(ends).await
 }
 
 /// Whether the location index points to the damaged bytes for this item.
-pub(super) fn is_place_of(store: &LocalStore, item: &LogItem, damage: &Damage) -> bool {
-    let place = store.places.get(item);
+pub(super) fn is_location_of(store: &LocalStore, item: &LogItem, damage: &Damage) -> bool {
+    let location = store.locations.get(item);
     let at = (damage.stream, damage.position);
-    place.is_ok_and(|place| place.is_some_and(|place| (place.stream, place.position) == at))
+    location.is_ok_and(|location| {
+        location.is_some_and(|location| (location.stream, location.position) == at)
+    })
 }
 
 fn has_log(disk: &dyn Disk, log: &Path) -> bool {

@@ -18,12 +18,11 @@ use futures::stream::FuturesUnordered;
 use minikv_base::env::host::ntp_time_ms;
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_cluster::group::cluster_cache::{ClusterCache, ClusterState, node_state};
+use minikv_cluster::group::cluster_cache::{ClusterCache, node_state};
 use minikv_cluster::leader::group_time;
 use minikv_cluster::replica::peers::Peers;
 use minikv_cluster::time::{ConfirmError, EARLIEST_MS, SavedTime, TOLERANCE_MS, majority_ms};
 use minikv_proto::control::{self, request, response};
-use minikv_proto::peer::{self, ask, reply};
 
 use super::boot::sole_voter::is_sole_voter;
 use super::cluster::hosting::GroupHost;
@@ -213,22 +212,9 @@ async fn read_time(peers: &dyn Peers, cache: &ClusterCache, node: NodeId) -> Opt
     let asked = clock::now();
     let floor = Some(cache.clock().floor());
     let request = request::What::ReadTime(control::ReadTime { floor });
-    let time = match peers.control(node, request, RESPONSE_TIMEOUT).await {
-        Ok(response::What::Time(time)) => time,
-        // An older build reports its wall clock with the directory.
-        Err(error) if error.is_unsupported() => {
-            let known_digest = cache.with(ClusterState::digest);
-            let request = ask::What::Directory(peer::Directory { known_digest });
-            let response = peers.ask(node, GroupId::DIRECTORY, request, RESPONSE_TIMEOUT);
-            let Ok(reply::What::Directory(known)) = response.await else {
-                return None;
-            };
-            control::Time {
-                wall_ms: known.now_ms,
-                ..control::Time::default()
-            }
-        }
-        _ => return None,
+    let Ok(response::What::Time(time)) = peers.control(node, request, RESPONSE_TIMEOUT).await
+    else {
+        return None;
     };
     cache.note_clock(node, time.wall_ms, asked);
     cache.clock().merge_floor(time.floor);

@@ -155,7 +155,6 @@ impl SimNet {
     }
 
     /// Sets the conditions from `from` to `to`, which apply in addition to those of the network.
-    #[doc(hidden)]
     pub fn set_link(&self, from: u64, to: u64, conditions: LinkConditions) {
         let ((key, direction), mut state) = (link_key(from, to), self.shared.state.lock());
         state.advance_links();
@@ -163,7 +162,6 @@ impl SimNet {
     }
 
     /// Undoes all calls of `set_link`.
-    #[doc(hidden)]
     pub fn clear_links(&self) {
         let mut state = self.shared.state.lock();
         state.advance_links();
@@ -177,7 +175,6 @@ impl SimNet {
     }
 
     /// The bytes of all long messages that links have carried since `set_link`.
-    #[doc(hidden)]
     pub fn carried(&self) -> u64 {
         let mut state = self.shared.state.lock();
         state.advance_links();

@@ -193,7 +193,7 @@ impl<'a> ApplyContext<'a> {
     }
 
     /// The id of the stage that this entry opens. The id of an upload is made from it, too.
-    pub fn stage_id(&mut self) -> Result<StageId, Stop> {
+    pub(crate) fn stage_id(&mut self) -> Result<StageId, Stop> {
         let key = keys::the_group();
         let group: row::Group = self
             .ledger
@@ -212,14 +212,14 @@ impl<'a> ApplyContext<'a> {
     }
 
     /// The next version's position among all writes of a shard.
-    pub fn next_seq(&mut self, vshard: VShard) -> Result<u64, Stop> {
+    pub(crate) fn next_seq(&mut self, vshard: VShard) -> Result<u64, Stop> {
         let row = self.vshard_row(vshard)?;
         let row = row.ok_or_else(|| damaged(&keys::vshard(vshard), "no such vshard here"))?;
         Ok(self.next_seq_in(&row))
     }
 
     #[inline]
-    pub fn next_seq_in(&mut self, row: &row::Vshard) -> u64 {
+    pub(crate) fn next_seq_in(&mut self, row: &row::Vshard) -> u64 {
         let since = self.group.index.saturating_sub(row.since_index);
         let seq = row.seq_base + (since << SEQ_SHIFT) + self.writes;
         self.writes += 1;
@@ -231,13 +231,13 @@ impl<'a> ApplyContext<'a> {
     }
 
     /// Index and ordinal of the next item that this entry puts on the free list.
-    pub fn next_free(&mut self) -> (u64, u32) {
+    pub(crate) fn next_free(&mut self) -> (u64, u32) {
         self.frees += 1;
         (self.group.index, self.frees - 1)
     }
 
     /// The name of the next timer that this entry sets.
-    pub fn next_timer(&mut self) -> row::TimerName {
+    pub(crate) fn next_timer(&mut self) -> row::TimerName {
         self.timers += 1;
         row::TimerName {
             index: self.group.index,
@@ -268,7 +268,7 @@ impl<'a> ApplyContext<'a> {
         Ok(vshard)
     }
 
-    pub fn place(&mut self, target: Option<&wire::Target>) -> Result<WriteTarget, Stop> {
+    pub fn write_target(&mut self, target: Option<&wire::Target>) -> Result<WriteTarget, Stop> {
         let target = target.ok_or(Malformed("no target"))?;
         if target.key.is_empty() || target.key.len() > MAX_KEY {
             return Err(unsupported("a key of 0 or more than 1024 bytes"));
@@ -337,20 +337,23 @@ impl<'a> ApplyContext<'a> {
     }
 
     /// Returns the row for modification. `write_buckets` writes it.
-    pub fn bucket_mut(&mut self, id: BucketId) -> Result<Option<&mut row::Bucket>, EngineError> {
+    pub(crate) fn bucket_mut(
+        &mut self,
+        id: BucketId,
+    ) -> Result<Option<&mut row::Bucket>, EngineError> {
         let loaded = self.loaded(id)?;
         loaded.changed = true;
         Ok(loaded.row.as_mut())
     }
 
     /// Returns the row for modification, creating it if it is missing.
-    pub fn bucket_or_new(&mut self, id: BucketId) -> Result<&mut row::Bucket, EngineError> {
+    pub(crate) fn bucket_or_new(&mut self, id: BucketId) -> Result<&mut row::Bucket, EngineError> {
         let loaded = self.loaded(id)?;
         loaded.changed = true;
         Ok(loaded.row.get_or_insert_default())
     }
 
-    pub fn write_buckets(&mut self) -> Result<(), EngineError> {
+    pub(crate) fn write_buckets(&mut self) -> Result<(), EngineError> {
         for bucket in std::mem::take(&mut self.buckets) {
             if let (true, Some(row)) = (bucket.changed, &bucket.row) {
                 self.ledger.put_row(keys::bucket(bucket.id), row)?;
@@ -361,24 +364,31 @@ impl<'a> ApplyContext<'a> {
 
     /// Reads a key's row for a write. Fails if the row holds a transaction's intent. A missing row
     /// is returned as a row without a version.
-    pub fn current(&mut self, place: &WriteTarget) -> Result<row::Current, Stop> {
-        let current = self.current_row(place)?;
-        match intent_of(place, &current)? {
+    pub fn current(&mut self, write_target: &WriteTarget) -> Result<row::Current, Stop> {
+        let current = self.current_row(write_target)?;
+        match intent_of(write_target, &current)? {
             Some(txn) => Err(TryAgain::Blocked(txn).into()),
             None => Ok(current),
         }
     }
 
     /// A key's row, regardless of any intent.
-    pub fn current_row(&mut self, place: &WriteTarget) -> Result<row::Current, Stop> {
-        Ok(self.ledger.row(&place.current())?.unwrap_or_default())
+    pub(crate) fn current_row(&mut self, write_target: &WriteTarget) -> Result<row::Current, Stop> {
+        Ok(self
+            .ledger
+            .row(&write_target.current())?
+            .unwrap_or_default())
     }
 
-    pub fn put_current(&mut self, place: &WriteTarget, current: &row::Current) -> Result<(), Stop> {
+    pub(crate) fn put_current(
+        &mut self,
+        write_target: &WriteTarget,
+        current: &row::Current,
+    ) -> Result<(), Stop> {
         if current.version.is_none() && current.intent.is_none() {
-            self.ledger.delete(place.current())?;
+            self.ledger.delete(write_target.current())?;
         } else {
-            self.ledger.put_row(place.current(), current)?;
+            self.ledger.put_row(write_target.current(), current)?;
         }
         Ok(())
     }
@@ -393,7 +403,7 @@ const SEQ_SHIFT: u32 = 12;
 
 /// The transaction that holds a key.
 pub(super) fn intent_of(
-    place: &WriteTarget,
+    write_target: &WriteTarget,
     current: &row::Current,
 ) -> Result<Option<TxnRef>, EngineError> {
     let Some(intent) = &current.intent else {
@@ -404,13 +414,14 @@ pub(super) fn intent_of(
         .as_ref()
         .ok_or(Malformed("intent"))
         .and_then(TxnRef::of_row);
-    txn.map(Some).map_err(|m| damaged(&place.current(), m.0))
+    txn.map(Some)
+        .map_err(|m| damaged(&write_target.current(), m.0))
 }
 
 /// Describes a version for the response to its writer.
-pub(super) fn written(place: &WriteTarget, version: &row::Version) -> Written {
+pub(super) fn written(write_target: &WriteTarget, version: &row::Version) -> Written {
     Written {
-        id: VersionId::seal(place.vshard, version.seq),
+        id: VersionId::seal(write_target.vshard, version.seq),
         is_null: version.null,
         modified_ms: version.modified_ms,
     }

@@ -337,7 +337,7 @@ fn deleted_of_wire(deleted: &wire::Deleted) -> Deleted {
     }
 }
 
-pub fn versioning_of_row(versioning: i32) -> Result<Versioning, Malformed> {
+pub(crate) fn versioning_of_row(versioning: i32) -> Result<Versioning, Malformed> {
     match row::Versioning::try_from(versioning) {
         Ok(row::Versioning::Off) => Ok(Versioning::Off),
         Ok(row::Versioning::Enabled) => Ok(Versioning::Enabled),

@@ -18,7 +18,7 @@ use super::intent::TxnRef;
 use super::lock::checked_default;
 
 impl ApplyContext<'_> {
-    pub fn set_facts(&mut self, set: &wire::SetFacts) -> Result<Done, Stop> {
+    pub(crate) fn set_facts(&mut self, set: &wire::SetFacts) -> Result<Done, Stop> {
         let facts = set.facts.ok_or(Malformed("no facts"))?;
         let numbers = facts.bucket != 0 && facts.epoch != 0 && facts.tenant != 0;
         // Deleting the bucket increments the epoch, so it must be below the maximum.

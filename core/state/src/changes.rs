@@ -116,7 +116,7 @@ impl ApplyContext<'_> {
         Ok(whole_from)
     }
 
-    pub fn keeps_changes(&mut self, vshard: VShard) -> Result<bool, Stop> {
+    pub(crate) fn keeps_changes(&mut self, vshard: VShard) -> Result<bool, Stop> {
         if let Some(are_kept) = self.changes.are_kept {
             return Ok(are_kept);
         }
@@ -127,13 +127,13 @@ impl ApplyContext<'_> {
     }
 
     /// Records that `written` replaces `before` as the newest version.
-    pub fn note_written(
+    pub(crate) fn note_written(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         before: Option<&row::Version>,
         written: &row::Version,
     ) -> Result<(), Stop> {
-        if !self.keeps_changes(place.vshard)? {
+        if !self.keeps_changes(write_target.vshard)? {
             return Ok(());
         }
         let kind = match written.delete_marker {
@@ -142,11 +142,11 @@ impl ApplyContext<'_> {
         };
         let mut change = row::Change {
             before: seq_of(before),
-            ..self.change(place, kind, written)
+            ..self.change(write_target, kind, written)
         };
         // Write `meta` only if the write has an origin, which proves that every member knows the
         // `meta` field.
-        if !place.origin.is_empty() {
+        if !write_target.origin.is_empty() {
             change.meta = Preserved::strip(&written.meta);
         }
         self.changes.rows.push(change);
@@ -154,21 +154,21 @@ impl ApplyContext<'_> {
     }
 
     /// Records that a version's tags or lock changed.
-    pub fn note_altered(
+    pub(crate) fn note_altered(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         kind: ChangeKind,
         current: &row::Current,
         altered: &row::Version,
     ) -> Result<(), Stop> {
-        if !self.keeps_changes(place.vshard)? {
+        if !self.keeps_changes(write_target.vshard)? {
             return Ok(());
         }
         let newest = seq_of(current.version.as_ref());
         let change = row::Change {
             before: newest,
             after: newest,
-            ..self.change(place, kind, altered)
+            ..self.change(write_target, kind, altered)
         };
         self.changes.rows.push(change);
         Ok(())
@@ -176,21 +176,21 @@ impl ApplyContext<'_> {
 
     /// Records that `gone` was removed permanently. The newest version was `before`, and is now
     /// `after`.
-    pub fn note_removed(
+    pub(crate) fn note_removed(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         before: Option<u64>,
         after: Option<&row::Version>,
         gone: &row::Version,
     ) -> Result<(), Stop> {
-        if !self.keeps_changes(place.vshard)? {
+        if !self.keeps_changes(write_target.vshard)? {
             return Ok(());
         }
-        let kind = match place.versioning {
+        let kind = match write_target.versioning {
             row::Versioning::Off => ChangeKind::Delete,
             row::Versioning::Enabled | row::Versioning::Suspended => ChangeKind::Remove,
         };
-        let revision = self.next_seq(place.vshard)?;
+        let revision = self.next_seq(write_target.vshard)?;
         let uncovered = match after.filter(|after| Some(after.seq) != before) {
             Some(after) if after.delete_marker => Uncovered::Marker,
             Some(_) => Uncovered::Object,
@@ -204,16 +204,21 @@ impl ApplyContext<'_> {
             gone: gone.seq,
             size: 0,
             etag: String::new(),
-            ..self.change(place, kind, gone)
+            ..self.change(write_target, kind, gone)
         };
         self.changes.rows.push(change);
         Ok(())
     }
 
-    fn change(&self, place: &WriteTarget, kind: ChangeKind, version: &row::Version) -> row::Change {
+    fn change(
+        &self,
+        write_target: &WriteTarget,
+        kind: ChangeKind,
+        version: &row::Version,
+    ) -> row::Change {
         row::Change {
-            bucket: place.bucket.0,
-            key: place.key.clone(),
+            bucket: write_target.bucket.0,
+            key: write_target.key.clone(),
             kind: kind as i32,
             cause: self.changes.cause as i32,
             revision: version.seq,
@@ -222,15 +227,15 @@ impl ApplyContext<'_> {
             etag: version.etag.clone(),
             time_ms: self.now_ms,
             origin: match Preserved::read(&version.meta) {
-                Some(preserved) => preserved.followed_by(&Preserved::strip(&place.origin)),
-                None => place.origin.clone(),
+                Some(preserved) => preserved.followed_by(&Preserved::strip(&write_target.origin)),
+                None => write_target.origin.clone(),
             },
             ..row::Change::default()
         }
     }
 
     /// Adds this entry's changes to the feed, and deletes old rows.
-    pub fn write_changes(&mut self) -> Result<(), Stop> {
+    pub(crate) fn write_changes(&mut self) -> Result<(), Stop> {
         if self.changes.rows.is_empty() {
             return Ok(());
         }

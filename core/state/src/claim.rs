@@ -92,39 +92,40 @@ impl ApplyContext<'_> {
     /// Claims the chunks of a stage as content, and ends the stage.
     pub fn claim(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         staged: &wire::Staged,
         size: u64,
         upload: &[u8],
     ) -> Result<row::Content, Stop> {
-        let (id, stage) = self.claimable_stage(place, staged, upload)?;
-        let run = staged_run(place, id, staged, size)?;
+        let (id, stage) = self.claimable_stage(write_target, staged, upload)?;
+        let run = staged_run(write_target, id, staged, size)?;
         let content = content_of(&run);
         match Evidence::from_claim(staged) {
             Evidence::Drives(files) => self.commit_append(&run, &files)?,
             Evidence::Replicas(copies) => {
                 self.accept_copies(run, &copies)?;
-                self.queue_content(place.vshard, Some(&content))?;
+                self.queue_content(write_target.vshard, Some(&content))?;
             }
         }
-        self.ledger.delete(keys::stage(place.vshard, id))?;
-        self.charge(place.bucket, stage_room(&stage, -1))?;
+        self.ledger.delete(keys::stage(write_target.vshard, id))?;
+        self.charge(write_target.bucket, stage_room(&stage, -1))?;
         Ok(content)
     }
 
     /// The stage of a claim, if it is open, belongs to this key and is not held by a transaction.
-    pub fn claimable_stage(
+    pub(crate) fn claimable_stage(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         staged: &wire::Staged,
         upload: &[u8],
     ) -> Result<(StageId, row::Stage), Stop> {
         let id = StageId::of_row(staged.stage.as_ref())?;
-        let stage: Option<row::Stage> = self.ledger.row(&keys::stage(place.vshard, id))?;
+        let stage: Option<row::Stage> = self.ledger.row(&keys::stage(write_target.vshard, id))?;
         let stage = stage.ok_or(Refusal::StageGone)?;
-        let stage = self.bind_if_spare(place, id, stage)?;
-        let is_same =
-            stage.bucket == place.bucket.0 && stage.key == place.key && stage.upload == upload;
+        let stage = self.bind_if_spare(write_target, id, stage)?;
+        let is_same = stage.bucket == write_target.bucket.0
+            && stage.key == write_target.key
+            && stage.upload == upload;
         if !is_same || stage.held_by.is_some() {
             return Err(Refusal::StageGone.into());
         }
@@ -134,28 +135,29 @@ impl ApplyContext<'_> {
     /// Turns a spare stage into an ordinary stage of this key. Returns any other stage unchanged.
     pub(super) fn bind_if_spare(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         id: StageId,
         mut stage: row::Stage,
     ) -> Result<row::Stage, Stop> {
         if is_spare(&stage) {
-            (stage.bucket, stage.key) = (place.bucket.0, place.key.clone());
-            self.charge(place.bucket, stage_room(&stage, 1))?;
-            self.ledger.put_row(keys::stage(place.vshard, id), &stage)?;
+            (stage.bucket, stage.key) = (write_target.bucket.0, write_target.key.clone());
+            self.charge(write_target.bucket, stage_room(&stage, 1))?;
+            self.ledger
+                .put_row(keys::stage(write_target.vshard, id), &stage)?;
         }
         Ok(stage)
     }
 
     /// Turns the chunks of a stage into content for a transaction that is not decided yet. An appended
     /// run does not qualify, because its claim could not be undone.
-    pub fn claimed_content(
+    pub(crate) fn claimed_content(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         id: StageId,
         staged: &wire::Staged,
         size: u64,
     ) -> Result<row::Content, Stop> {
-        let run = staged_run(place, id, staged, size)?;
+        let run = staged_run(write_target, id, staged, size)?;
         let Evidence::Replicas(copies) = Evidence::from_claim(staged) else {
             return Err(TryAgain::StalePlacement.into());
         };
@@ -203,8 +205,12 @@ impl ApplyContext<'_> {
     }
 
     /// Ends a stage without a claim. Its chunks can have no readers, so they skip the free list.
-    pub fn end_stage(&mut self, place: (VShard, StageId), stage: &row::Stage) -> Result<(), Stop> {
-        let (vshard, id) = place;
+    pub(crate) fn end_stage(
+        &mut self,
+        write_target: (VShard, StageId),
+        stage: &row::Stage,
+    ) -> Result<(), Stop> {
+        let (vshard, id) = write_target;
         self.ledger.delete(keys::stage(vshard, id))?;
         if !is_spare(stage) {
             self.charge(BucketId(stage.bucket), stage_room(stage, -1))?;
@@ -215,16 +221,16 @@ impl ApplyContext<'_> {
 
     /// Releases a stage whose transaction was aborted. The stage's owner can then claim or abandon
     /// it again.
-    pub fn unhold_stage(
+    pub(crate) fn unhold_stage(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         content: &row::Content,
     ) -> Result<(), Stop> {
         let Some(row::content::Kind::Chunks(run)) = &content.kind else {
             return Ok(());
         };
         let id = of_row(StageId::of_row(run.stage.as_ref()))?;
-        let key = keys::stage(place.vshard, id);
+        let key = keys::stage(write_target.vshard, id);
         if let Some(mut stage) = self.ledger.row::<row::Stage>(&key)? {
             stage.held_by = None;
             self.ledger.put_row(key, &stage)?;
@@ -254,13 +260,13 @@ fn content_of(run: &ChunkRun) -> row::Content {
 }
 
 fn staged_run(
-    place: &WriteTarget,
+    write_target: &WriteTarget,
     id: StageId,
     staged: &wire::Staged,
     size: u64,
 ) -> Result<ChunkRun, Malformed> {
     let run = ChunkRun {
-        vshard: place.vshard,
+        vshard: write_target.vshard,
         stage: id,
         count: staged.count,
         chunk_size: staged.chunk_size,

@@ -25,18 +25,20 @@
 //!   version 18  bucket snapshots
 //!   version 19  suspended tenants
 //! ```
+//! This build may write all of these from its start, because every store migrates to version 19
+//! (`node::migration`).
+//!
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
 //!
 //! Always true: the version of a cluster only rises, and never above what its nodes can read.
 
-use minikv_proto::{entry as wire, row};
+use minikv_proto::row;
 use minikv_storage::engine::{EngineError, View};
 
-use super::command::Command;
 use super::entry::Body;
 use super::write_set::decode;
-use super::{group_time, identity, keys, preserved, read, ttl};
+use super::{keys, read};
 
 /// See the file header.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -45,6 +47,8 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
+    /// The version of release 0.6. Every node and gateway of a cluster must be able to read it.
+    pub const OLDEST: ClusterVersion = ClusterVersion(19);
     /// The newest version that this build can read.
     pub const NEWEST: ClusterVersion = ClusterVersion(19);
 }
@@ -55,146 +59,20 @@ impl std::fmt::Display for ClusterVersion {
     }
 }
 
-/// Quotas need this version.
-pub const DEALS: ClusterVersion = ClusterVersion(3);
-/// `SetTags.replaces` needs this version.
-pub const REPLACES_TAGS: ClusterVersion = ClusterVersion(4);
-/// The feed of changes needs this version.
-pub const CHANGES: ClusterVersion = ClusterVersion(5);
-/// `Conditions.if_match_seq` needs this version.
-pub const REVISIONS: ClusterVersion = ClusterVersion(5);
-/// Times to live need this version.
-pub const TIMERS: ClusterVersion = ClusterVersion(5);
-/// `KeepChanges.record_uncovered` needs this version.
-pub const UNCOVERED: ClusterVersion = ClusterVersion(6);
-/// `Target.origin` needs this version.
-pub const ORIGINS: ClusterVersion = ClusterVersion(7);
-/// Policies in MinIO's dialect need this version.
+/// In a store that was created with this version, MinIO's admin API uses MinIO's policy dialect.
 pub const POLICY_DIALECTS: ClusterVersion = ClusterVersion(7);
-/// Sites and notification targets that are restricted to tenants need this version.
-pub const TENANT_DESTINATIONS: ClusterVersion = ClusterVersion(7);
-/// A bucket that blocks encryption types needs this version.
-pub const BLOCKED_ENCRYPTION: ClusterVersion = ClusterVersion(7);
+/// In a store that was created with this version, data directory snapshots include the master keys.
+pub const KEYS_IN_SNAPSHOTS: ClusterVersion = ClusterVersion(14);
 
-/// Drives and packs need this version.
-pub const DRIVES: ClusterVersion = ClusterVersion(8);
-/// `ExpireBatch` needs this version.
-pub const EXPIRE_BATCHES: ClusterVersion = ClusterVersion(9);
-/// User groups, identity providers, self-service and named access keys need this version.
-pub const GROUPS_AND_PROVIDERS: ClusterVersion = ClusterVersion(10);
-/// Website configurations need this version. An older build would drop one when it changed another
-/// setting.
-pub const WEBSITES: ClusterVersion = ClusterVersion(11);
-
-/// Lowering a group's time needs this version.
-pub const TIME_CORRECTIONS: ClusterVersion = ClusterVersion(12);
-/// Appendable packs need this version. So do their claims, which are valid only with a lease.
-pub const DIRECT_WRITES: ClusterVersion = ClusterVersion(13);
-/// `Command::Pack` needs this version.
-pub const PACK_COMMANDS: ClusterVersion = ClusterVersion(14);
-/// The key index needs this version. So do requests for a page of a listing.
-pub const KEY_INDEX: ClusterVersion = ClusterVersion(15);
-/// Rate limits of tenants need this version. An older build would ignore them.
-pub const TENANT_RATES: ClusterVersion = ClusterVersion(15);
-/// Versions that keep the ID and time they had in another store need this version.
-pub const PRESERVED_HISTORY: ClusterVersion = ClusterVersion(16);
-/// Notification targets other than webhooks need this version.
-pub const BROKER_TARGETS: ClusterVersion = ClusterVersion(16);
-/// A key ring that a KMS protects needs this version.
-pub const EXTERNAL_KMS: ClusterVersion = ClusterVersion(16);
-/// `Command::OpenSpareStage` needs this version.
-pub const SPARE_STAGES: ClusterVersion = ClusterVersion(17);
-/// `Command::BucketSnapshot` needs this version.
-pub const BUCKET_SNAPSHOTS: ClusterVersion = ClusterVersion(18);
-/// Suspending a tenant needs this version. An older build would keep serving the tenant.
-pub const SUSPENSIONS: ClusterVersion = ClusterVersion(19);
-
-/// The version that a cluster must have before this may be proposed.
+/// The version that a cluster must have before this may be proposed. `apply` must not depend on it.
 pub fn needed_by(body: &Body) -> ClusterVersion {
-    match Command::decode(body) {
-        Command::Append(_) => DIRECT_WRITES,
-        Command::Pack(_) => PACK_COMMANDS,
-        Command::BuildKeyIndex => KEY_INDEX,
-        Command::OpenSpareStage(_) => SPARE_STAGES,
-        Command::BucketSnapshot(_) => BUCKET_SNAPSHOTS,
-        Command::Released(body) => needed_by_released(body),
-    }
-}
-
-fn needed_by_released(body: &Body) -> ClusterVersion {
     match body {
-        Body::SetLimited(_) | Body::Deal(_) | Body::Credit(_) => DEALS,
-        Body::ChangeDrives(_)
-        | Body::ChangePacks(_)
-        | Body::ReleaseSuperseded(_)
-        | Body::PurgeFragments(_) => DRIVES,
-        Body::ExpireBatch(_) => EXPIRE_BATCHES,
-        Body::GiveUpNodes(_) => ClusterVersion(2),
-        Body::PutOpaque(put) if identity::is_suspension(put) => SUSPENSIONS,
-        Body::PutOpaque(put) if put.table == u32::from(identity::TABLE) => identity::VERSION,
-        Body::PutOpaque(put) if put.table == u32::from(group_time::TABLE) => TIME_CORRECTIONS,
-        Body::PutCredential(put) if put.identity.is_some() => identity::VERSION,
-        Body::PutTenant(put) if put.delete.is_some() => identity::VERSION,
-        Body::KeepChanges(keep) if keep.record_uncovered => UNCOVERED,
-        Body::KeepChanges(_) => CHANGES,
         // No build has ever proposed these entries. The first build that does must introduce a new
         // cluster version.
         Body::FreezeVshard(_) | Body::AdoptVshard(_) | Body::DropVshard(_) => {
             ClusterVersion(ClusterVersion::NEWEST.0 + 1)
         }
-        body if preserved::is_written_by(body) => PRESERVED_HISTORY,
-        body if has_origin(body) => ORIGINS,
-        Body::SetTags(set) if set.replaces.is_some() => REPLACES_TAGS,
-        Body::Renew(_) | Body::TimeOut(_) => TIMERS,
-        body if ttl::sets_one(body) => TIMERS,
-        _ if conditions(body).is_some_and(|conditions| conditions.if_match_seq.is_some()) => {
-            REVISIONS
-        }
-        _ => ClusterVersion::FIRST,
-    }
-}
-
-fn has_origin(body: &Body) -> bool {
-    let is_set = |target: &Option<wire::Target>| {
-        target
-            .as_ref()
-            .is_some_and(|target| !target.origin.is_empty())
-    };
-    let in_part = |part: &Option<wire::TxnPart>| {
-        let mut writes = part.iter().flat_map(|part| &part.writes);
-        writes.any(|write| is_set(&write.target))
-    };
-    match body {
-        Body::Put(wire::Put { target, .. })
-        | Body::OpenStage(wire::OpenStage { target, .. })
-        | Body::ExtendStage(wire::ExtendStage { target, .. })
-        | Body::Delete(wire::Delete { target, .. })
-        | Body::DeleteVersion(wire::DeleteVersion { target, .. })
-        | Body::Copy(wire::Copy { target, .. })
-        | Body::SetTags(wire::SetTags { target, .. })
-        | Body::SetLock(wire::SetLock { target, .. })
-        | Body::CreateUpload(wire::CreateUpload { target, .. })
-        | Body::ClaimPart(wire::ClaimPart { target, .. })
-        | Body::CompleteUpload(wire::CompleteUpload { target, .. })
-        | Body::AbortUpload(wire::AbortUpload { target, .. })
-        | Body::Renew(wire::Renew { target, .. }) => is_set(target),
-        Body::Transact(wire::Transact { part, .. })
-        | Body::Prepare(wire::Prepare { part, .. })
-        | Body::Pending(wire::Pending { own: part, .. }) => in_part(part),
-        _ => false,
-    }
-}
-
-/// The conditions of a write. Transaction checks carry their own sequence number.
-fn conditions(body: &Body) -> Option<&wire::Conditions> {
-    match body {
-        Body::Put(put) => put.conditions.as_ref(),
-        Body::OpenStage(open) => open.conditions.as_ref(),
-        Body::Delete(delete) => delete.conditions.as_ref(),
-        Body::DeleteVersion(delete) => delete.conditions.as_ref(),
-        Body::Copy(copy) => copy.conditions.as_ref(),
-        Body::CompleteUpload(complete) => complete.conditions.as_ref(),
-        _ => None,
+        _ => ClusterVersion::OLDEST,
     }
 }
 
@@ -239,7 +117,7 @@ impl VersionRow {
 mod tests {
     use std::collections::BTreeSet;
 
-    /// The kinds of version 1, by their numbers in `entry.proto`, and those that `needed_by` names.
+    /// The kinds of version 1, by their numbers in `entry.proto`, and those of later versions.
     const OF_VERSION_1: &[std::ops::RangeInclusive<u32>] = &[
         10..=13,
         20..=27,

@@ -1,8 +1,8 @@
 //! The meaning of an entry's body, and the evidence in a claim.
 //!
-//! The messages of `entry.proto` are part of the released Rust API, so they cannot gain a kind or a
-//! field. Newer commands are therefore stored as a `PutOpaque` with a table that no row has, and the
-//! acknowledgments of drives as a `Copies` without chunks.
+//! Some commands are stored as a `PutOpaque` with a table that no row has, and the acknowledgments
+//! of drives as a `Copies` without chunks. Stored logs contain these forms, so they stay. A new
+//! command is an ordinary variant in `entry.proto`.
 //!
 //! Always true: only this file knows these encodings.
 //!

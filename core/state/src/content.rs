@@ -21,11 +21,11 @@ use super::keys;
 use super::write_set::damaged;
 
 impl ApplyContext<'_> {
-    /// The content that an entry supplies for a version or part of `size` bytes at `place`. Ends
+    /// The content that an entry supplies for a version or part of `size` bytes at `write_target`. Ends
     /// the stage that it claims.
-    pub fn take_content(
+    pub(crate) fn take_content(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         content: Option<&wire::NewContent>,
         size: u64,
         upload: &[u8],
@@ -35,12 +35,16 @@ impl ApplyContext<'_> {
             None if size == 0 => Ok(None),
             None => Err(unsupported("a size without bytes")),
             Some(Kind::Inline(inline)) => self.keep_inline(inline, size).map(Some),
-            Some(Kind::Staged(staged)) => self.claim(place, staged, size, upload).map(Some),
+            Some(Kind::Staged(staged)) => self.claim(write_target, staged, size, upload).map(Some),
         }
     }
 
     /// Turns a piece of this entry's payload into content.
-    pub fn keep_inline(&mut self, inline: &wire::Inline, size: u64) -> Result<row::Content, Stop> {
+    pub(crate) fn keep_inline(
+        &mut self,
+        inline: &wire::Inline,
+        size: u64,
+    ) -> Result<row::Content, Stop> {
         if !is_valid_piece(inline, size, self.payload_len()) {
             return Err(Malformed("piece of the payload").into());
         }
@@ -61,7 +65,7 @@ impl ApplyContext<'_> {
     }
 
     /// Stores a reference count for this entry's payload, if several contents are pieces of it.
-    pub fn share_payload(&mut self, pieces: u32) -> Result<(), Stop> {
+    pub(crate) fn share_payload(&mut self, pieces: u32) -> Result<(), Stop> {
         if pieces > 1 {
             let key = keys::share_of_payload(self.payload());
             self.ledger
@@ -84,7 +88,7 @@ impl ApplyContext<'_> {
     }
 
     /// Drops the reference that a removed version had to this content.
-    pub fn drop_content(
+    pub(crate) fn drop_content(
         &mut self,
         vshard: VShard,
         content: Option<row::Content>,
@@ -112,7 +116,7 @@ impl ApplyContext<'_> {
 
     /// Frees the content of a removed part. Even inline bytes go to the free list, because a reader
     /// of the object may be about to read them.
-    pub fn free_part_content(&mut self, content: Option<row::Content>) -> Result<(), Stop> {
+    pub(crate) fn free_part_content(&mut self, content: Option<row::Content>) -> Result<(), Stop> {
         match content.and_then(|content| content.kind) {
             Some(kind) => self.free(kind),
             None => Ok(()),

@@ -17,43 +17,47 @@ use super::version::VersionRef;
 
 impl ApplyContext<'_> {
     pub fn copy(&mut self, copy: &wire::Copy) -> Result<Done, Stop> {
-        let place = self.place(copy.target.as_ref())?;
-        let source = self.source(&place, copy)?;
+        let write_target = self.write_target(copy.target.as_ref())?;
+        let source = self.source(&write_target, copy)?;
         let (source_row, mut from) = self.source_version(&source, copy.source_seq)?;
         if from.delete_marker {
             return Err(Refusal::NoSuchKey.into());
         }
-        let current = self.current(&place)?;
+        let current = self.current(&write_target)?;
         conditions::check(copy.conditions.as_ref(), current.version.as_ref())?;
         let new = checked(copy.version.as_ref())?;
         if new.size != from.size {
             return Err(Malformed("size of a copy").into());
         }
 
-        let mut version = self.next_version(&place, &current)?;
+        let mut version = self.next_version(&write_target, &current)?;
         if let Some(content) = from.content.as_mut() {
-            self.share(place.vshard, content)?;
+            self.share(write_target.vshard, content)?;
         }
         version.content = from.content.clone();
-        self.describe(&place, &mut version, new, new.lock)?;
+        self.describe(&write_target, &mut version, new, new.lock)?;
         // The source is marked as shared from now on.
         self.put_back(&source, source_row, from)?;
-        let answer = Done::Written(written(&place, &version));
-        let current = self.current(&place)?;
-        self.install(&place, current, version, new.ttl_ms)?;
+        let answer = Done::Written(written(&write_target, &version));
+        let current = self.current(&write_target)?;
+        self.install(&write_target, current, version, new.ttl_ms)?;
         Ok(answer)
     }
 
-    fn source(&mut self, place: &WriteTarget, copy: &wire::Copy) -> Result<WriteTarget, Stop> {
+    fn source(
+        &mut self,
+        write_target: &WriteTarget,
+        copy: &wire::Copy,
+    ) -> Result<WriteTarget, Stop> {
         let bucket = BucketId(copy.source_bucket);
-        if VShard::of(bucket, &copy.source_key) != place.vshard {
+        if VShard::of(bucket, &copy.source_key) != write_target.vshard {
             return Err(unsupported("sharing content between vshards"));
         }
         self.facts(bucket, copy.source_epoch)?;
         Ok(WriteTarget {
             bucket,
             key: copy.source_key.clone(),
-            ..place.clone()
+            ..write_target.clone()
         })
     }
 

@@ -29,7 +29,7 @@ const MAX_SETTINGS: usize = 256 << 10;
 impl ApplyContext<'_> {
     /// Founds the cluster: creates the root credential, the default tenant and an owner for every
     /// shard.
-    pub fn found_cluster(&mut self, found: &wire::FoundCluster) -> Result<Done, Stop> {
+    pub(crate) fn found_cluster(&mut self, found: &wire::FoundCluster) -> Result<Done, Stop> {
         if self.ledger.get(&keys::cluster())?.is_some() {
             return Ok(Done::Nothing);
         }
@@ -189,7 +189,10 @@ impl ApplyContext<'_> {
     }
 
     /// Records that a group has confirmed the bucket state of this epoch.
-    pub fn facts_confirmed(&mut self, confirmed: &wire::FactsConfirmed) -> Result<Done, Stop> {
+    pub(crate) fn facts_confirmed(
+        &mut self,
+        confirmed: &wire::FactsConfirmed,
+    ) -> Result<Done, Stop> {
         let key = keys::push(BucketId(confirmed.bucket));
         let group = group_of(confirmed.group)?;
         let Some(mut push) = self.ledger.row::<row::Push>(&key)? else {
@@ -210,7 +213,7 @@ impl ApplyContext<'_> {
         Ok(Done::More(true))
     }
 
-    pub fn put_tenant(&mut self, put: &wire::PutTenant) -> Result<Done, Stop> {
+    pub(crate) fn put_tenant(&mut self, put: &wire::PutTenant) -> Result<Done, Stop> {
         let mut tenant = put.tenant.clone().ok_or(Malformed("no tenant"))?;
         if let Some(delete) = &put.delete {
             return self.delete_tenant(&tenant, delete);
@@ -249,7 +252,7 @@ impl ApplyContext<'_> {
     }
 
     /// Writes a row of one of the gateway's tables, if it has not changed since it was read.
-    pub fn put_opaque(&mut self, put: &wire::PutOpaque) -> Result<Done, Stop> {
+    pub(crate) fn put_opaque(&mut self, put: &wire::PutOpaque) -> Result<Done, Stop> {
         let table = u8::try_from(put.table).map_err(|_| Malformed("table"))?;
         if put.key.len() > 1024
             || put
@@ -313,7 +316,7 @@ impl ApplyContext<'_> {
     }
 
     /// Writes the row of a known node, or of a new node if the ID is 0.
-    pub fn put_node(&mut self, put: &wire::PutNode) -> Result<Done, Stop> {
+    pub(crate) fn put_node(&mut self, put: &wire::PutNode) -> Result<Done, Stop> {
         let mut node = put.node.clone().ok_or(Malformed("no node"))?;
         if node.id == 0 {
             let mut counters = self.counters()?;
@@ -327,7 +330,7 @@ impl ApplyContext<'_> {
     }
 
     /// Writes a group's placement. An existing row is replaced only by one with a higher epoch.
-    pub fn put_placement(&mut self, put: &wire::PutPlacement) -> Result<Done, Stop> {
+    pub(crate) fn put_placement(&mut self, put: &wire::PutPlacement) -> Result<Done, Stop> {
         let placement = put.placement.as_ref().ok_or(Malformed("no placement"))?;
         let key = keys::placement(group_of(put.group)?);
         let known = self
@@ -342,7 +345,7 @@ impl ApplyContext<'_> {
 
     /// Writes a shard's entry in the shard map. An existing row is replaced only by one with a
     /// higher epoch.
-    pub fn put_vshard_home(&mut self, put: &wire::PutVshardHome) -> Result<Done, Stop> {
+    pub(crate) fn put_vshard_home(&mut self, put: &wire::PutVshardHome) -> Result<Done, Stop> {
         let home = put.home.as_ref().ok_or(Malformed("no home"))?;
         let key = keys::vshard_home(vshard_of(put.vshard)?);
         let known = self
@@ -368,7 +371,7 @@ impl ApplyContext<'_> {
     }
 
     /// Writes the intent of the transaction that deletes the bucket or takes a snapshot of it.
-    pub fn prepare_close_name(&mut self, id: BucketId, txn: &TxnRef) -> Result<(), Stop> {
+    pub(crate) fn prepare_close_name(&mut self, id: BucketId, txn: &TxnRef) -> Result<(), Stop> {
         let mut bucket = self.directory_bucket(id)?;
         if let Some(other) = closing(&bucket)? {
             return Err(TryAgain::Blocked(other).into());
@@ -381,7 +384,7 @@ impl ApplyContext<'_> {
 
     /// Finishes the deletion of a bucket: frees its name if the transaction committed, and
     /// otherwise removes the intent.
-    pub fn finish_close_name(&mut self, id: BucketId, committed: bool) -> Result<(), Stop> {
+    pub(crate) fn finish_close_name(&mut self, id: BucketId, committed: bool) -> Result<(), Stop> {
         let mut bucket = self.directory_bucket(id)?;
         let key = keys::directory_bucket(&bucket.name);
         if committed {

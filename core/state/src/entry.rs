@@ -91,7 +91,7 @@ pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<ForwardedEntry, Forwarded
             needs,
         });
     };
-    let (needs, entry) = (plain.needs(), plain.header);
+    let (needs, entry) = (ClusterVersion::OLDEST, plain.header);
     let time = |now_ms| Entry {
         now_ms,
         ..Entry::default()
@@ -228,7 +228,7 @@ mod tests {
             let taken = ForwardedEntry {
                 bytes: encode(entry(after), b"content"),
                 payload_len: 7,
-                needs: ClusterVersion::FIRST,
+                needs: ClusterVersion::OLDEST,
             };
             assert_eq!(leaves, taken);
         }

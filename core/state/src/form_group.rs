@@ -18,7 +18,7 @@ pub(super) const COUNTER_JUMP: u64 = 1 << 20;
 impl ApplyContext<'_> {
     /// Sets the members that store the group's chunks, and the shards that it owns. A second such
     /// entry changes nothing.
-    pub fn form_group(&mut self, form: &wire::FormGroup) -> Result<Done, Stop> {
+    pub(crate) fn form_group(&mut self, form: &wire::FormGroup) -> Result<Done, Stop> {
         if self.ledger.get(&keys::the_group())?.is_some() {
             return Ok(Done::Nothing);
         }

@@ -33,7 +33,7 @@ const OPERATIONS_PER_ENTRY: u32 = 900;
 
 impl ApplyContext<'_> {
     /// Puts an upload, or its unlisted parts, on the free list.
-    pub fn free_upload(
+    pub(crate) fn free_upload(
         &mut self,
         vshard: VShard,
         name: &[u8],
@@ -65,7 +65,7 @@ impl ApplyContext<'_> {
     }
 
     /// Moves some parts of the first upload on the free list into separate free list items.
-    pub fn advance_free(&mut self) -> Result<Done, Stop> {
+    pub(crate) fn advance_free(&mut self) -> Result<Done, Stop> {
         let Some((item_key, item)) = self.ledger.scan(&keys::free_uploads(), 1)?.pop() else {
             return Ok(Done::More(false));
         };

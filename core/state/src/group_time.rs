@@ -157,7 +157,7 @@ impl UntrustedPeriods {
 }
 
 /// Whether a stored time is so far after a trusted time that a wrong clock must have written it.
-pub fn is_future(stored_ms: u64, now_ms: u64) -> bool {
+pub(crate) fn is_future(stored_ms: u64, now_ms: u64) -> bool {
     stored_ms.saturating_sub(now_ms) > FUTURE_MS
 }
 
@@ -244,7 +244,7 @@ pub fn needs_default_retention(view: &dyn View, body: &Body) -> Result<bool, Eng
 
 impl ApplyContext<'_> {
     /// The later of this entry's time and a stored time, unless the stored time is known to be wrong.
-    pub fn time_after(&self, stored_ms: u64) -> Result<u64, Stop> {
+    pub(crate) fn time_after(&self, stored_ms: u64) -> Result<u64, Stop> {
         if is_future(stored_ms, self.now_ms) && self.has_trusted_time()? {
             return Ok(self.now_ms);
         }

@@ -22,24 +22,16 @@ use minikv_proto::{entry as wire, row};
 
 use super::apply_context::{ApplyContext, Stop};
 use super::apply_result::{Done, TryAgain};
-use super::cluster_version::ClusterVersion;
 use super::keys;
 
 /// The directory's table of opaque rows that holds users, access keys and policies.
 pub const TABLE: u8 = 3;
-/// The cluster version that introduced users, access keys and policies.
-pub const VERSION: ClusterVersion = ClusterVersion(3);
 /// The first byte of the keys of sign-in sessions.
 pub const SESSION_ROWS: u8 = b's';
 /// The first byte of the keys of users who come from an identity provider.
 pub const EXTERNAL_USER_ROWS: u8 = b'x';
 /// The first byte of the keys of tenants' suspensions.
 pub const SUSPENSION_ROWS: u8 = b't';
-
-/// Whether the entry suspends or resumes a tenant.
-pub fn is_suspension(put: &wire::PutOpaque) -> bool {
-    put.table == u32::from(TABLE) && put.key.first() == Some(&SUSPENSION_ROWS)
-}
 
 /// Whether the entry changes one of the rows that signing in through an identity provider writes.
 pub fn is_sign_in(put: &wire::PutOpaque) -> bool {

@@ -45,7 +45,7 @@ impl TxnRef {
     }
 }
 
-pub fn txn_id(name: Option<&row::TxnName>) -> Result<TxnId, Malformed> {
+pub(crate) fn txn_id(name: Option<&row::TxnName>) -> Result<TxnId, Malformed> {
     let name = name.ok_or(Malformed("no transaction"))?;
     Ok(TxnId {
         coordinator: group_of(name.coordinator)?,

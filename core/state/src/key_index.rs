@@ -11,7 +11,7 @@
 //! * index rows are derived from the changes of an entry after its rules have run, so no rule can
 //!   forget them. This reads no index row, and an overwrite writes none.
 //!
-//! Elsewhere: listing from it (`list_index`), proposing the build (`leader::key_index`).
+//! Elsewhere: listing from it (`list_index`), proposing the build (`node::migration`).
 
 use bytes::Bytes;
 use minikv_base::ids::BucketId;

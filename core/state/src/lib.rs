@@ -65,5 +65,4 @@ mod version;
 mod write_set;
 
 #[cfg(any(test, feature = "test-support"))]
-#[doc(hidden)]
 pub mod tests;

@@ -42,7 +42,7 @@ pub fn fits_batch(expire: &wire::Expire) -> bool {
 }
 
 impl ApplyContext<'_> {
-    pub fn expire_batch(&mut self, batch: &wire::ExpireBatch) -> Result<Done, Stop> {
+    pub(crate) fn expire_batch(&mut self, batch: &wire::ExpireBatch) -> Result<Done, Stop> {
         if batch.items.len() > MAX_EXPIRED || !batch.items.iter().all(fits_batch) {
             return Err(Malformed("batch of expirations").into());
         }
@@ -55,28 +55,33 @@ impl ApplyContext<'_> {
     }
 
     pub fn expire(&mut self, expire: &wire::Expire) -> Result<Done, Stop> {
-        let place = self.place(expire.target.as_ref())?;
+        let write_target = self.write_target(expire.target.as_ref())?;
         let what = expire.what.as_ref().ok_or(Malformed("nothing to expire"))?;
         let deleted = match what {
-            What::Newest(seq) => self.expire_newest(&place, *seq, expire.tags_crc64)?,
-            What::Noncurrent(seq) => self.expire_noncurrent(&place, *seq, expire)?,
-            What::LoneMarker(seq) => self.expire_lone_marker(&place, *seq)?,
-            What::Upload(name) => self.expire_upload(&place, name)?,
+            What::Newest(seq) => self.expire_newest(&write_target, *seq, expire.tags_crc64)?,
+            What::Noncurrent(seq) => self.expire_noncurrent(&write_target, *seq, expire)?,
+            What::LoneMarker(seq) => self.expire_lone_marker(&write_target, *seq)?,
+            What::Upload(name) => self.expire_upload(&write_target, name)?,
         };
         Ok(Done::Deleted(deleted))
     }
 
-    fn expire_newest(&mut self, place: &WriteTarget, seq: u64, tags: u64) -> Result<Deleted, Stop> {
-        let current = self.current(place)?;
+    fn expire_newest(
+        &mut self,
+        write_target: &WriteTarget,
+        seq: u64,
+        tags: u64,
+    ) -> Result<Deleted, Stop> {
+        let current = self.current(write_target)?;
         let is_it = |v: &row::Version| v.seq == seq && !v.delete_marker && crc64(&v.tags) == tags;
         if !current.version.as_ref().is_some_and(is_it) {
             return Ok(Deleted::default());
         }
-        let marker = self.delete_key(place, current)?;
+        let marker = self.delete_key(write_target, current)?;
         Ok(Deleted {
             marker: marker
                 .as_ref()
-                .map(|marker| VersionId::seal(place.vshard, marker.seq)),
+                .map(|marker| VersionId::seal(write_target.vshard, marker.seq)),
             marker_is_null: marker.is_some_and(|marker| marker.null),
             removed_marker: false,
             existed: true,
@@ -85,16 +90,23 @@ impl ApplyContext<'_> {
 
     fn expire_noncurrent(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         seq: u64,
         expire: &wire::Expire,
     ) -> Result<Deleted, Stop> {
-        let current = self.current(place)?;
-        let key = keys::older(place.vshard, place.bucket, &place.key, seq);
+        let current = self.current(write_target)?;
+        let key = keys::older(
+            write_target.vshard,
+            write_target.bucket,
+            &write_target.key,
+            seq,
+        );
         let Some(gone) = self.ledger.row::<row::Version>(&key)? else {
             return Ok(Deleted::default());
         };
-        if crc64(&gone.tags) != expire.tags_crc64 || !self.has_newer(place, seq, expire.newer)? {
+        if crc64(&gone.tags) != expire.tags_crc64
+            || !self.has_newer(write_target, seq, expire.newer)?
+        {
             return Ok(Deleted::default());
         }
         let deleted = Deleted {
@@ -102,18 +114,29 @@ impl ApplyContext<'_> {
             existed: true,
             ..Deleted::default()
         };
-        self.remove(place, current, gone)?;
+        self.remove(write_target, current, gone)?;
         Ok(deleted)
     }
 
     /// Whether there are at least `wanted` versions with content between this one and the newest.
-    fn has_newer(&mut self, place: &WriteTarget, seq: u64, wanted: u32) -> Result<bool, Stop> {
+    fn has_newer(
+        &mut self,
+        write_target: &WriteTarget,
+        seq: u64,
+        wanted: u32,
+    ) -> Result<bool, Stop> {
         if wanted == 0 {
             return Ok(true);
         }
         let between = KeyRange {
-            from: keys::olders_of_key(place.vshard, place.bucket, &place.key).from,
-            to: keys::older(place.vshard, place.bucket, &place.key, seq),
+            from: keys::olders_of_key(write_target.vshard, write_target.bucket, &write_target.key)
+                .from,
+            to: keys::older(
+                write_target.vshard,
+                write_target.bucket,
+                &write_target.key,
+                seq,
+            ),
         };
         let mut found = 0;
         for (key, row) in self.ledger.scan(&between, MAX_NEWER_ROWS)? {
@@ -123,17 +146,22 @@ impl ApplyContext<'_> {
         Ok(found >= wanted)
     }
 
-    fn expire_lone_marker(&mut self, place: &WriteTarget, seq: u64) -> Result<Deleted, Stop> {
-        let current = self.current(place)?;
+    fn expire_lone_marker(
+        &mut self,
+        write_target: &WriteTarget,
+        seq: u64,
+    ) -> Result<Deleted, Stop> {
+        let current = self.current(write_target)?;
         let is_it = |v: &&row::Version| v.seq == seq && v.delete_marker;
         let Some(marker) = current.version.as_ref().filter(is_it).cloned() else {
             return Ok(Deleted::default());
         };
-        let under = keys::olders_of_key(place.vshard, place.bucket, &place.key);
+        let under =
+            keys::olders_of_key(write_target.vshard, write_target.bucket, &write_target.key);
         if !self.ledger.scan(&under, 1)?.is_empty() {
             return Ok(Deleted::default());
         }
-        self.remove(place, current, marker)?;
+        self.remove(write_target, current, marker)?;
         Ok(Deleted {
             removed_marker: true,
             existed: true,
@@ -141,16 +169,20 @@ impl ApplyContext<'_> {
         })
     }
 
-    fn expire_upload(&mut self, place: &WriteTarget, name: &[u8]) -> Result<Deleted, Stop> {
+    fn expire_upload(&mut self, write_target: &WriteTarget, name: &[u8]) -> Result<Deleted, Stop> {
         let name = upload_name(name)?;
-        let upload: Option<row::Upload> = self.ledger.row(&keys::upload(place.vshard, &name))?;
+        let upload: Option<row::Upload> =
+            self.ledger.row(&keys::upload(write_target.vshard, &name))?;
         let is_open = |u: &&row::Upload| {
-            u.bucket == place.bucket.0 && u.key == place.key && !u.freed && u.completed.is_none()
+            u.bucket == write_target.bucket.0
+                && u.key == write_target.key
+                && !u.freed
+                && u.completed.is_none()
         };
         let Some(upload) = upload.as_ref().filter(is_open) else {
             return Ok(Deleted::default());
         };
-        self.end_upload(place.vshard, &name, upload)?;
+        self.end_upload(write_target.vshard, &name, upload)?;
         Ok(Deleted {
             existed: true,
             ..Deleted::default()

@@ -33,7 +33,7 @@ pub(super) struct IndexListing<'a> {
 impl IndexListing<'_> {
     /// Whether this takes fewer seeks than a merge of `shards` shards. Older versions take a seek
     /// per key here, and a seek per shard there.
-    pub fn is_cheaper_than_merge(&self, shards: usize) -> Result<bool, EngineError> {
+    pub(crate) fn is_cheaper_than_merge(&self, shards: usize) -> Result<bool, EngineError> {
         let request = self.request;
         if !request.versions || !request.delimiter.is_empty() || page_size(request.max) <= shards {
             return Ok(true);

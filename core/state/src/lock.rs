@@ -42,20 +42,20 @@ impl ApplyContext<'_> {
     /// requested, with the bucket's default retention if the request has none.
     pub fn describe(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         version: &mut row::Version,
         new: &wire::NewVersion,
         asked: Option<row::Lock>,
     ) -> Result<(), Stop> {
         put::describe(version, new);
-        let Some(of_bucket) = place.lock else {
+        let Some(of_bucket) = write_target.lock else {
             return match asked {
                 None => Ok(()),
                 Some(_) => Err(Refusal::NoLock.into()),
             };
         };
         let mut lock = asked.map(checked).transpose()?.unwrap_or_default();
-        let latest_ms = self.latest_ms(place)?;
+        let latest_ms = self.latest_ms(write_target)?;
         if let Some(default) = of_bucket.retention
             && lock.mode == LockMode::LockNone as i32
         {
@@ -67,10 +67,10 @@ impl ApplyContext<'_> {
     }
 
     /// The latest time of an entry that made a version in this bucket, this one included.
-    fn latest_ms(&mut self, place: &WriteTarget) -> Result<u64, Stop> {
-        let stored_ms = self.bucket_or_new(place.bucket)?.latest_ms;
+    fn latest_ms(&mut self, write_target: &WriteTarget) -> Result<u64, Stop> {
+        let stored_ms = self.bucket_or_new(write_target.bucket)?.latest_ms;
         let latest_ms = self.time_after(stored_ms)?;
-        self.bucket_or_new(place.bucket)?.latest_ms = latest_ms;
+        self.bucket_or_new(write_target.bucket)?.latest_ms = latest_ms;
         Ok(latest_ms)
     }
 
@@ -84,16 +84,16 @@ impl ApplyContext<'_> {
     }
 
     pub fn set_lock(&mut self, set: &wire::SetLock) -> Result<Done, Stop> {
-        let place = self.place(set.target.as_ref())?;
-        if place.lock.is_none() {
+        let write_target = self.write_target(set.target.as_ref())?;
+        if write_target.lock.is_none() {
             return Err(Refusal::NoLock.into());
         }
-        let current = self.current(&place)?;
+        let current = self.current(&write_target)?;
         let named = set.version.map(|version| match version {
             wire::set_lock::Version::Null(_) => VersionRef::Null,
             wire::set_lock::Version::Seq(seq) => VersionRef::Seq(seq),
         });
-        let mut version = self.find_object(&place, &current, named)?;
+        let mut version = self.find_object(&write_target, &current, named)?;
         let mut lock = version.lock.unwrap_or_default();
         match set.change.ok_or(Malformed("no change"))? {
             wire::set_lock::Change::Hold(on) => lock.hold = Some(on),
@@ -106,9 +106,9 @@ impl ApplyContext<'_> {
             }
         }
         version.lock = (lock != row::Lock::default()).then_some(lock);
-        let answer = Done::Written(written(&place, &version));
-        self.note_altered(&place, row::ChangeKind::Lock, &current, &version)?;
-        self.put_back(&place, current, version)?;
+        let answer = Done::Written(written(&write_target, &version));
+        self.note_altered(&write_target, row::ChangeKind::Lock, &current, &version)?;
+        self.put_back(&write_target, current, version)?;
         Ok(answer)
     }
 }

@@ -151,7 +151,7 @@ impl ApplyContext<'_> {
 
     /// Undoes the addition or admission of a learner. The member that the learner was to replace
     /// stays.
-    pub fn cancel_admit(&mut self, cancel: &wire::CancelAdmit) -> Result<(), Stop> {
+    pub(crate) fn cancel_admit(&mut self, cancel: &wire::CancelAdmit) -> Result<(), Stop> {
         self.check_term(cancel.term)?;
         let mut members = self.members()?;
         let coming = [

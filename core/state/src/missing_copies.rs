@@ -21,7 +21,7 @@ use super::keys;
 impl ApplyContext<'_> {
     /// Removes a stage's items from the list. No row refers to its chunks any more, so no member
     /// needs a copy.
-    pub fn forget_missing_copies(&mut self, stage: StageId) -> Result<(), Stop> {
+    pub(crate) fn forget_missing_copies(&mut self, stage: StageId) -> Result<(), Stop> {
         for (key, _) in self
             .ledger
             .scan(&keys::missing_copies_of_stage(stage), MAX_COPY_RUNS)?
@@ -34,7 +34,7 @@ impl ApplyContext<'_> {
     }
 
     /// Writes an item, or removes it (`None`), and updates the counts of the nodes that it names.
-    pub fn set_missing_copies(
+    pub(crate) fn set_missing_copies(
         &mut self,
         stage: StageId,
         first: u32,
@@ -74,7 +74,7 @@ impl ApplyContext<'_> {
     }
 
     /// Records that a member now has its copy, or that a former member no longer needs one.
-    pub fn missing_copy_done(&mut self, done: &wire::ShortDone) -> Result<(), Stop> {
+    pub(crate) fn missing_copy_done(&mut self, done: &wire::ShortDone) -> Result<(), Stop> {
         let stage = StageId::of_row(done.stage.as_ref())?;
         let key = keys::missing_copies(stage, done.first);
         let Some(mut short) = self.ledger.row::<row::Short>(&key)? else {

@@ -33,7 +33,7 @@ const MAX_GROUPS: usize = 257;
 const MAX_NODES: usize = 900;
 
 impl ApplyContext<'_> {
-    pub fn join_node(&mut self, join: &wire::JoinNode) -> Result<Done, Stop> {
+    pub(crate) fn join_node(&mut self, join: &wire::JoinNode) -> Result<Done, Stop> {
         let asked = join.node.as_ref().ok_or(Malformed("no node"))?;
         let names = [asked.join.len(), asked.zone.len(), asked.address.len()];
         if asked.join.is_empty() || names.iter().any(|len| *len > MAX_NAME) {
@@ -143,7 +143,7 @@ impl ApplyContext<'_> {
         Ok(if is_taken { 0 } else { seat })
     }
 
-    pub fn set_node_state(&mut self, set: &wire::SetNodeState) -> Result<Done, Stop> {
+    pub(crate) fn set_node_state(&mut self, set: &wire::SetNodeState) -> Result<Done, Stop> {
         let key = keys::node(set.node);
         let mut node: row::Node = self
             .ledger

@@ -47,7 +47,7 @@ impl ApplyContext<'_> {
     }
 
     /// Writes the intents of one part. Returns the versions that its writes will create.
-    pub fn prepare_part(
+    pub(crate) fn prepare_part(
         &mut self,
         txn: &TxnRef,
         part: &wire::TxnPart,
@@ -61,21 +61,25 @@ impl ApplyContext<'_> {
         let mut keys_held: BTreeSet<(u64, Bytes)> = BTreeSet::new();
         let mut answers = Vec::with_capacity(part.writes.len());
         for write in &part.writes {
-            let place = self.place(write.target.as_ref())?;
-            let current = self.current(&place)?;
+            let write_target = self.write_target(write.target.as_ref())?;
+            let current = self.current(&write_target)?;
             let intended = match write.kind.as_ref().ok_or(Malformed("no write"))? {
-                wire::write::Kind::Put(put) => {
-                    row::intent::Write::Put(self.intended_put(&place, &current, put, txn, pieces)?)
-                }
-                wire::write::Kind::Delete(_) if place.versioning == row::Versioning::Off => {
+                wire::write::Kind::Put(put) => row::intent::Write::Put(self.intended_put(
+                    &write_target,
+                    &current,
+                    put,
+                    txn,
+                    pieces,
+                )?),
+                wire::write::Kind::Delete(_) if write_target.versioning == row::Versioning::Off => {
                     row::intent::Write::Remove(true)
                 }
                 wire::write::Kind::Delete(_) => {
-                    row::intent::Write::Put(self.delete_marker(&place, &current)?)
+                    row::intent::Write::Put(self.delete_marker(&write_target, &current)?)
                 }
             };
             answers.push(match &intended {
-                row::intent::Write::Put(version) => Some(written(&place, version)),
+                row::intent::Write::Put(version) => Some(written(&write_target, version)),
                 row::intent::Write::Remove(_) => None,
             });
             let ttl_ms = match &write.kind {
@@ -84,15 +88,15 @@ impl ApplyContext<'_> {
                 }
                 _ => 0,
             };
-            self.lay_intent(&place, current, txn, Some(intended), ttl_ms)?;
-            keys_held.insert((place.bucket.0, place.key));
+            self.lay_intent(&write_target, current, txn, Some(intended), ttl_ms)?;
+            keys_held.insert((write_target.bucket.0, write_target.key));
         }
         for check in &part.checks {
             let target = check.target.as_ref().ok_or(Malformed("no target"))?;
             if keys_held.insert((target.bucket, target.key.clone())) {
-                let place = self.place(Some(target))?;
-                let current = self.current(&place)?;
-                self.lay_intent(&place, current, txn, None, 0)?;
+                let write_target = self.write_target(Some(target))?;
+                let current = self.current(&write_target)?;
+                self.lay_intent(&write_target, current, txn, None, 0)?;
             }
         }
         if part.close_bucket != 0 {
@@ -113,7 +117,7 @@ impl ApplyContext<'_> {
 
     fn lay_intent(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         mut current: row::Current,
         txn: &TxnRef,
         write: Option<row::intent::Write>,
@@ -123,54 +127,56 @@ impl ApplyContext<'_> {
             txn: Some(txn.to_row()),
             write,
             ttl_ms,
-            origin: place.origin.clone(),
+            origin: write_target.origin.clone(),
         });
-        self.put_current(place, &current)?;
-        self.bucket_or_new(place.bucket)?.intents += 1;
+        self.put_current(write_target, &current)?;
+        self.bucket_or_new(write_target.bucket)?.intents += 1;
         Ok(())
     }
 
     /// The version that a commit will install. Its data and quota are reserved from now on.
     fn intended_put(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         current: &row::Current,
         put: &wire::WritePut,
         txn: &TxnRef,
         pieces: u32,
     ) -> Result<row::Version, Stop> {
         let new = checked(put.version.as_ref())?;
-        let mut version = self.next_version(place, current)?;
-        self.describe(place, &mut version, new, new.lock)?;
+        let mut version = self.next_version(write_target, current)?;
+        self.describe(write_target, &mut version, new, new.lock)?;
         match put
             .content
             .as_ref()
             .and_then(|content| content.kind.as_ref())
         {
             Some(wire::new_content::Kind::Staged(staged)) => {
-                let (id, mut stage) = self.claimable_stage(place, staged, b"")?;
-                version.content = Some(self.claimed_content(place, id, staged, new.size)?);
+                let (id, mut stage) = self.claimable_stage(write_target, staged, b"")?;
+                version.content = Some(self.claimed_content(write_target, id, staged, new.size)?);
                 stage.held_by = Some(txn_name(txn.id));
                 if stage.reserved < new.size {
                     self.charge(
-                        place.bucket,
+                        write_target.bucket,
                         Delta::reserve((new.size - stage.reserved) as i64, 0),
                     )?;
                     stage.reserved = new.size;
                 }
-                self.ledger.put_row(keys::stage(place.vshard, id), &stage)?;
+                self.ledger
+                    .put_row(keys::stage(write_target.vshard, id), &stage)?;
             }
             _ => {
-                version.content = self.take_content(place, put.content.as_ref(), new.size, b"")?;
+                version.content =
+                    self.take_content(write_target, put.content.as_ref(), new.size, b"")?;
                 mark_shared(&mut version, pieces);
-                self.charge(place.bucket, Delta::reserve(new.size as i64, 1))?;
+                self.charge(write_target.bucket, Delta::reserve(new.size as i64, 1))?;
             }
         }
         Ok(version)
     }
 
     /// Applies the intents of a prepared part, or removes them.
-    pub fn finish_part(&mut self, id: TxnId, committed: bool) -> Result<(), Stop> {
+    pub(crate) fn finish_part(&mut self, id: TxnId, committed: bool) -> Result<(), Stop> {
         let key = keys::prepared(id);
         let Some(prepared) = self.ledger.row::<row::Prepared>(&key)? else {
             return Ok(());
@@ -178,7 +184,7 @@ impl ApplyContext<'_> {
         self.charges.must_fit = true;
         for held in &prepared.keys {
             let bucket = BucketId(held.bucket);
-            let mut place = WriteTarget {
+            let mut write_target = WriteTarget {
                 vshard: VShard::of(bucket, &held.key),
                 bucket,
                 key: held.key.clone(),
@@ -188,27 +194,29 @@ impl ApplyContext<'_> {
                 origin: Bytes::new(),
                 preserved: None,
             };
-            let mut current = self.current_row(&place)?;
-            if intent_of(&place, &current)?.is_none_or(|txn| txn.id != id) {
-                return Err(damaged(&place.current(), "a prepared key without its intent").into());
+            let mut current = self.current_row(&write_target)?;
+            if intent_of(&write_target, &current)?.is_none_or(|txn| txn.id != id) {
+                return Err(
+                    damaged(&write_target.current(), "a prepared key without its intent").into(),
+                );
             }
             let intent = current.intent.take().unwrap_or_default();
-            place.origin = intent.origin;
+            write_target.origin = intent.origin;
             match intent.write {
                 Some(row::intent::Write::Put(version)) => {
                     let ttl_ms = intent.ttl_ms;
-                    self.finish_put(&place, current, version, ttl_ms, committed)?;
+                    self.finish_put(&write_target, current, version, ttl_ms, committed)?;
                 }
                 Some(row::intent::Write::Remove(_)) if committed => {
-                    match self.find(&place, &current, VersionRef::Null)? {
+                    match self.find(&write_target, &current, VersionRef::Null)? {
                         Some(gone) => {
-                            self.put_current(&place, &current)?;
-                            self.remove(&place, current, gone)?;
+                            self.put_current(&write_target, &current)?;
+                            self.remove(&write_target, current, gone)?;
                         }
-                        None => self.put_current(&place, &current)?,
+                        None => self.put_current(&write_target, &current)?,
                     }
                 }
-                _ => self.put_current(&place, &current)?,
+                _ => self.put_current(&write_target, &current)?,
             }
             let row = self.bucket_or_new(bucket)?;
             row.intents = row.intents.saturating_sub(1);
@@ -223,7 +231,7 @@ impl ApplyContext<'_> {
 
     fn finish_put(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         current: row::Current,
         version: row::Version,
         ttl_ms: u64,
@@ -240,24 +248,27 @@ impl ApplyContext<'_> {
             _ => None,
         };
         if chunks.is_none() && !version.delete_marker {
-            self.charge(place.bucket, Delta::reserve(-(version.size as i64), -1))?;
+            self.charge(
+                write_target.bucket,
+                Delta::reserve(-(version.size as i64), -1),
+            )?;
         }
         if !committed {
-            self.put_current(place, &current)?;
+            self.put_current(write_target, &current)?;
             return match (chunks, &version.content) {
-                (Some(_), Some(content)) => self.unhold_stage(place, content),
-                _ => self.drop_content(place.vshard, version.content),
+                (Some(_), Some(content)) => self.unhold_stage(write_target, content),
+                _ => self.drop_content(write_target.vshard, version.content),
             };
         }
         if let Some(id) = chunks {
-            let key = keys::stage(place.vshard, id);
+            let key = keys::stage(write_target.vshard, id);
             let stage: Option<row::Stage> = self.ledger.row(&key)?;
             let stage = stage.ok_or_else(|| damaged(&key, "a held stage is gone"))?;
-            self.charge(place.bucket, stage_room(&stage, -1))?;
+            self.charge(write_target.bucket, stage_room(&stage, -1))?;
             self.ledger.delete(key)?;
-            self.queue_content(place.vshard, version.content.as_ref())?;
+            self.queue_content(write_target.vshard, version.content.as_ref())?;
         }
-        self.install(place, current, version, ttl_ms)
+        self.install(write_target, current, version, ttl_ms)
     }
 
     // ---- DeleteBucket ----

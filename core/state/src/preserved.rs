@@ -13,32 +13,19 @@
 use minikv_base::ids::{BucketId, VShard, VersionId};
 use minikv_base::types::Refusal;
 use minikv_base::types::preserved::Preserved;
-use minikv_proto::{entry as wire, row};
+use minikv_proto::row;
 use minikv_storage::engine::{EngineError, View};
 
 use super::apply_context::{ApplyContext, Stop, WriteTarget, unsupported};
-use super::entry::Body;
 use super::version::VersionRef;
 use super::write_set::damaged;
-use super::{command, keys, read};
+use super::{keys, read};
 
 /// How far a shard's sequence stays ahead of an ID from another minikv. That store's later IDs,
 /// which a second import brings, then also stay below it.
 const SEQ_LEAD: u64 = 1 << 50;
 /// Leaves three quarters of the sequences unused.
 const MAX_FOREIGN_SEQ: u64 = 1 << 62;
-
-/// Whether this entry writes a preserved version.
-pub(super) fn is_written_by(body: &Body) -> bool {
-    match body {
-        Body::Put(wire::Put { target, .. })
-        | Body::Delete(wire::Delete { target, .. })
-        | Body::CompleteUpload(wire::CompleteUpload { target, .. }) => {
-            target.as_ref().and_then(command::preserved_by).is_some()
-        }
-        _ => false,
-    }
-}
 
 /// The sequence of the imported version that has this alias.
 pub fn seq_of_alias(
@@ -62,23 +49,29 @@ impl ApplyContext<'_> {
     /// If the write is an import, gives `version` its old identity. Call it before `install`.
     pub fn preserve(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         current: &row::Current,
         version: &mut row::Version,
     ) -> Result<(), Stop> {
-        let Some(preserved) = &place.preserved else {
+        let Some(preserved) = &write_target.preserved else {
             return Ok(());
         };
         let mut preserved = preserved.clone()?;
         version.null = preserved.id.is_none();
-        if place.versioning == row::Versioning::Off && (version.delete_marker || !version.null) {
+        if write_target.versioning == row::Versioning::Off
+            && (version.delete_marker || !version.null)
+        {
             return Err(unsupported(
                 "importing a version ID or a delete marker into a bucket without versioning",
             ));
         }
         if let Some(alias) = preserved.alias() {
-            self.index_alias(place, current, version, alias)?;
-        } else if place.lock.is_some() && self.find(place, current, VersionRef::Null)?.is_some() {
+            self.index_alias(write_target, current, version, alias)?;
+        } else if write_target.lock.is_some()
+            && self
+                .find(write_target, current, VersionRef::Null)?
+                .is_some()
+        {
             // The time of a put is not trusted enough to end a retention.
             return Err(Refusal::Locked.into());
         }
@@ -97,7 +90,7 @@ impl ApplyContext<'_> {
         preserved.imported_ms = self.now_ms;
         version.meta = preserved.followed_by(&version.meta);
 
-        let key = keys::history_start(place.bucket);
+        let key = keys::history_start(write_target.bucket);
         if self
             .ledger
             .row::<u64>(&key)?
@@ -110,25 +103,34 @@ impl ApplyContext<'_> {
 
     fn index_alias(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         current: &row::Current,
         version: &mut row::Version,
         alias: VersionId,
     ) -> Result<(), Stop> {
-        let key = keys::preserved_id(place.vshard, place.bucket, &place.key, alias);
+        let key = keys::preserved_id(
+            write_target.vshard,
+            write_target.bucket,
+            &write_target.key,
+            alias,
+        );
         if self.ledger.get(&key)?.is_some() {
             return Err(Refusal::PreconditionFailed.into());
         }
         // Another minikv issued this ID, and this shard could issue it too.
-        if let Some(seq) = alias.open(place.vshard) {
-            if seq > MAX_FOREIGN_SEQ || self.find(place, current, VersionRef::Seq(seq))?.is_some() {
+        if let Some(seq) = alias.open(write_target.vshard) {
+            if seq > MAX_FOREIGN_SEQ
+                || self
+                    .find(write_target, current, VersionRef::Seq(seq))?
+                    .is_some()
+            {
                 return Err(unsupported(
                     "importing a version ID that conflicts with an ID of this store",
                 ));
             }
             if version.seq < seq + SEQ_LEAD {
-                self.skip_sequences(place.vshard, seq + 2 * SEQ_LEAD - version.seq)?;
-                version.seq = self.next_seq(place.vshard)?;
+                self.skip_sequences(write_target.vshard, seq + 2 * SEQ_LEAD - version.seq)?;
+                version.seq = self.next_seq(write_target.vshard)?;
             }
         }
         Ok(self.ledger.put_row(key, &version.seq)?)
@@ -145,31 +147,45 @@ impl ApplyContext<'_> {
 
     /// Like `find`, for a version that a client named. An ID from another minikv arrives as the
     /// sequence that it had there.
-    pub fn find_named(
+    pub(crate) fn find_named(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         current: &row::Current,
         which: VersionRef,
     ) -> Result<Option<row::Version>, Stop> {
-        let found = self.find(place, current, which)?;
+        let found = self.find(write_target, current, which)?;
         let (None, VersionRef::Seq(seq)) = (&found, which) else {
             return Ok(found);
         };
-        let alias = VersionId::seal(place.vshard, seq);
-        let key = keys::preserved_id(place.vshard, place.bucket, &place.key, alias);
+        let alias = VersionId::seal(write_target.vshard, seq);
+        let key = keys::preserved_id(
+            write_target.vshard,
+            write_target.bucket,
+            &write_target.key,
+            alias,
+        );
         match self.ledger.row(&key)? {
-            Some(seq) => self.find(place, current, VersionRef::Seq(seq)),
+            Some(seq) => self.find(write_target, current, VersionRef::Seq(seq)),
             None => Ok(None),
         }
     }
 
     /// Deletes the `preserved ID` row of a removed version.
-    pub fn drop_alias(&mut self, place: &WriteTarget, gone: &row::Version) -> Result<(), Stop> {
+    pub(crate) fn drop_alias(
+        &mut self,
+        write_target: &WriteTarget,
+        gone: &row::Version,
+    ) -> Result<(), Stop> {
         let Some(alias) = Preserved::read(&gone.meta).and_then(|preserved| preserved.alias())
         else {
             return Ok(());
         };
-        let key = keys::preserved_id(place.vshard, place.bucket, &place.key, alias);
+        let key = keys::preserved_id(
+            write_target.vshard,
+            write_target.bucket,
+            &write_target.key,
+            alias,
+        );
         // A user of the Rust API may have copied the metadata to another version.
         if self.ledger.row(&key)? == Some(gone.seq) {
             self.ledger.delete(key)?;

@@ -18,16 +18,16 @@ pub(super) const MAX_SIZE: u64 = 1 << 46;
 
 impl ApplyContext<'_> {
     pub fn put(&mut self, put: &wire::Put) -> Result<Done, Stop> {
-        let place = self.place(put.target.as_ref())?;
-        let current = self.current(&place)?;
+        let write_target = self.write_target(put.target.as_ref())?;
+        let current = self.current(&write_target)?;
         conditions::check(put.conditions.as_ref(), current.version.as_ref())?;
         let new = checked(put.version.as_ref())?;
-        let mut version = self.next_version(&place, &current)?;
-        version.content = self.take_content(&place, put.content.as_ref(), new.size, b"")?;
-        self.describe(&place, &mut version, new, new.lock)?;
-        self.preserve(&place, &current, &mut version)?;
-        let answer = Done::Written(written(&place, &version));
-        self.install(&place, current, version, new.ttl_ms)?;
+        let mut version = self.next_version(&write_target, &current)?;
+        version.content = self.take_content(&write_target, put.content.as_ref(), new.size, b"")?;
+        self.describe(&write_target, &mut version, new, new.lock)?;
+        self.preserve(&write_target, &current, &mut version)?;
+        let answer = Done::Written(written(&write_target, &version));
+        self.install(&write_target, current, version, new.ttl_ms)?;
         Ok(answer)
     }
 }

@@ -19,8 +19,7 @@ use prost::Message;
 
 use super::apply_context::{ApplyContext, Stop};
 use super::apply_result::Done;
-use super::cluster_version::{self, needed_by};
-use super::entry::Body;
+use super::cluster_version;
 use super::keys;
 use super::write_set::{damaged, decode};
 
@@ -47,7 +46,7 @@ impl ApplyContext<'_> {
             for left in &give_up.groups {
                 self.place_on(left)?;
             }
-            self.raise_version(give_up)?;
+            self.raise_version()?;
         }
         Ok(Done::Nothing)
     }
@@ -93,18 +92,18 @@ impl ApplyContext<'_> {
         Ok(self.ledger.put_row(key, &placement)?)
     }
 
-    /// Raises the cluster version to the one that this entry needs. The surviving nodes can read
-    /// the entry, so they support that version.
-    fn raise_version(&mut self, give_up: &wire::GiveUpNodes) -> Result<(), Stop> {
+    /// Raises the cluster version to the one that introduced this entry.
+    fn raise_version(&mut self) -> Result<(), Stop> {
+        // Stored in a row, so any other number would make old logs replay differently.
+        const INTRODUCED_IN: u32 = 2;
         let key = keys::opaque(cluster_version::TABLE, cluster_version::KEY);
         let known: row::Opaque = self.ledger.row(&key)?.unwrap_or_default();
         let version: row::ClusterVersion = decode(&key, known.value.clone())?;
-        let needed = needed_by(&Body::GiveUpNodes(give_up.clone()));
-        if version.version >= needed.0 {
+        if version.version >= INTRODUCED_IN {
             return Ok(());
         }
         let raised = row::ClusterVersion {
-            version: needed.0,
+            version: INTRODUCED_IN,
             ..row::ClusterVersion::default()
         };
         let raised = row::Opaque {

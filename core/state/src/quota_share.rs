@@ -34,7 +34,7 @@ use super::usage::Delta;
 impl ApplyContext<'_> {
     /// Stops drawing on the account until its share arrives, and returns the current usage. Fails
     /// with `StaleEpoch` if the group is in a later epoch, or already has its share for this epoch.
-    pub fn set_limited(&mut self, set: &wire::SetLimited) -> Result<Done, Stop> {
+    pub(crate) fn set_limited(&mut self, set: &wire::SetLimited) -> Result<Done, Stop> {
         self.with_account(set.account.as_ref(), |account, usage| {
             if set.epoch < account.epoch || (set.epoch == account.epoch && account.open) {
                 return Err(TryAgain::StaleEpoch(account.epoch).into());

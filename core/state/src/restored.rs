@@ -63,12 +63,16 @@ impl NewCluster {
         if key[..] < keys::GROUP_SPACE.to_be_bytes()[..] {
             return Ok(Some(row));
         }
-        let keyring = keys::opaque(SharedSecret::TABLE, SharedSecret::KEYRING.as_bytes());
+        let is_kept = || {
+            [SharedSecret::KEYRING, SharedSecret::APPLIED_STATE]
+                .iter()
+                .any(|name| *key == keys::opaque(SharedSecret::TABLE, name.as_bytes()))
+        };
         let is_of_old_nodes = is_in(keys::nodes())
             || is_in(keys::all_missing_copies())
             || is_in(keys::missing_counts())
             || *key == keys::opaque(super::cluster_version::TABLE, super::placement_policy::KEY)
-            || (is_in(keys::opaques(SharedSecret::TABLE)) && *key != keyring);
+            || (is_in(keys::opaques(SharedSecret::TABLE)) && !is_kept());
         if is_of_old_nodes {
             Ok(None)
         } else if *key == keys::the_group() {
@@ -168,6 +172,20 @@ mod tests {
     use minikv_base::ids::VShard;
 
     use super::*;
+
+    #[test]
+    fn applied_file_does_not_count_as_new_after_a_restore() {
+        let cluster = NewCluster {
+            id: 1,
+            node: NodeId(1),
+            now_ms: 0,
+        };
+        let is_kept = |name: &str| {
+            let key = keys::opaque(SharedSecret::TABLE, name.as_bytes());
+            matches!(cluster.row(&key, Bytes::new()), Ok(Some(_)))
+        };
+        assert!(is_kept(SharedSecret::APPLIED_STATE) && !is_kept("authority"));
+    }
 
     #[test]
     fn counter_that_would_overflow_is_damage() {

@@ -67,7 +67,7 @@ impl ApplyContext<'_> {
     }
 
     /// Stores a final result, and deletes some results of closed sequences.
-    pub fn keep_result(
+    pub(crate) fn keep_result(
         &mut self,
         command: &wire::Command,
         session: row::Session,
@@ -76,7 +76,7 @@ impl ApplyContext<'_> {
         self.keep_encoded_result(command, session, answer.to_wire().encode_to_vec().into())
     }
 
-    pub fn keep_encoded_result(
+    pub(crate) fn keep_encoded_result(
         &mut self,
         command: &wire::Command,
         mut session: row::Session,

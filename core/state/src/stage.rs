@@ -27,33 +27,33 @@ const MAX_PRINCIPAL: usize = 1024;
 
 impl ApplyContext<'_> {
     pub fn open_stage(&mut self, open: &wire::OpenStage) -> Result<Done, Stop> {
-        let place = self.place(open.target.as_ref())?;
+        let write_target = self.write_target(open.target.as_ref())?;
         if open.principal.len() > MAX_PRINCIPAL || open.reserve > MAX_SIZE {
             return Err(unsupported("a stage of this size"));
         }
         if open.upload.is_empty() {
             // This is only an early check; the claim makes the final one. Skip it if the key has an
             // intent, which may be gone by the time of the claim.
-            let current = self.current_row(&place)?;
+            let current = self.current_row(&write_target)?;
             if current.intent.is_none() {
                 conditions::check(open.conditions.as_ref(), current.version.as_ref())?;
             }
         } else {
-            self.open_upload(&place, &upload_name(&open.upload)?)?;
+            self.open_upload(&write_target, &upload_name(&open.upload)?)?;
         }
         let id = self.stage_id()?;
         let stage = row::Stage {
-            bucket: place.bucket.0,
-            key: place.key.clone(),
+            bucket: write_target.bucket.0,
+            key: write_target.key.clone(),
             principal: open.principal.clone(),
             reserved: open.reserve,
             upload: open.upload.clone(),
             opened_ms: self.now_ms,
             held_by: None,
         };
-        self.charge(place.bucket, stage_room(&stage, 1))?;
+        self.charge(write_target.bucket, stage_room(&stage, 1))?;
         self.ledger
-            .put_new_row(keys::stage(place.vshard, id), &stage)?;
+            .put_new_row(keys::stage(write_target.vshard, id), &stage)?;
         Ok(Done::Stage(id))
     }
 
@@ -69,18 +69,21 @@ impl ApplyContext<'_> {
     }
 
     /// Increases the reservation of a stage without a declared length. Never decreases it.
-    pub fn extend_stage(&mut self, extend: &wire::ExtendStage) -> Result<Done, Stop> {
-        let place = self.place(extend.target.as_ref())?;
+    pub(crate) fn extend_stage(&mut self, extend: &wire::ExtendStage) -> Result<Done, Stop> {
+        let write_target = self.write_target(extend.target.as_ref())?;
         let id = StageId::of_row(extend.stage.as_ref())?;
-        let key = keys::stage(place.vshard, id);
+        let key = keys::stage(write_target.vshard, id);
         let stage: Option<row::Stage> = self.ledger.row(&key)?;
-        let mut stage = self.bind_if_spare(&place, id, stage.ok_or(Refusal::StageGone)?)?;
-        if stage.bucket != place.bucket.0 || stage.key != place.key || extend.reserve > MAX_SIZE {
+        let mut stage = self.bind_if_spare(&write_target, id, stage.ok_or(Refusal::StageGone)?)?;
+        if stage.bucket != write_target.bucket.0
+            || stage.key != write_target.key
+            || extend.reserve > MAX_SIZE
+        {
             return Err(Refusal::StageGone.into());
         }
         if extend.reserve > stage.reserved {
             self.charge(
-                place.bucket,
+                write_target.bucket,
                 Delta::reserve((extend.reserve - stage.reserved) as i64, 0),
             )?;
             stage.reserved = extend.reserve;
@@ -105,7 +108,7 @@ impl ApplyContext<'_> {
     }
 
     /// Ends the stage of a claim that was finally rejected, if the stage is spare or belongs to this key.
-    pub fn end_refused_stage(
+    pub(crate) fn end_refused_stage(
         &mut self,
         target: Option<&wire::Target>,
         content: Option<&wire::NewContent>,

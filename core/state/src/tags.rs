@@ -20,13 +20,13 @@ impl ApplyContext<'_> {
         if set.tags.len() > MAX_TAGS {
             return Err(Malformed("tags too large").into());
         }
-        let place = self.place(set.target.as_ref())?;
-        let current = self.current(&place)?;
+        let write_target = self.write_target(set.target.as_ref())?;
+        let current = self.current(&write_target)?;
         let named = set.version.map(|version| match version {
             wire::set_tags::Version::Null(_) => VersionRef::Null,
             wire::set_tags::Version::Seq(seq) => VersionRef::Seq(seq),
         });
-        let found = self.find_object(&place, &current, named)?;
+        let found = self.find_object(&write_target, &current, named)?;
         if set
             .replaces
             .as_ref()
@@ -38,16 +38,16 @@ impl ApplyContext<'_> {
             tags: set.tags.clone(),
             ..found
         };
-        let answer = Done::Written(written(&place, &tagged));
-        self.note_altered(&place, row::ChangeKind::Tags, &current, &tagged)?;
-        self.put_back(&place, current, tagged)?;
+        let answer = Done::Written(written(&write_target, &tagged));
+        self.note_altered(&write_target, row::ChangeKind::Tags, &current, &tagged)?;
+        self.put_back(&write_target, current, tagged)?;
         Ok(answer)
     }
 
     /// Writes a changed version back to where `find` found it.
     pub fn put_back(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         mut current: row::Current,
         version: row::Version,
     ) -> Result<(), Stop> {
@@ -58,10 +58,15 @@ impl ApplyContext<'_> {
         {
             Some(newest) => {
                 *newest = version;
-                self.put_current(place, &current)
+                self.put_current(write_target, &current)
             }
             None => Ok(self.ledger.put_row(
-                keys::older(place.vshard, place.bucket, &place.key, version.seq),
+                keys::older(
+                    write_target.vshard,
+                    write_target.bucket,
+                    &write_target.key,
+                    version.seq,
+                ),
                 &version,
             )?),
         }

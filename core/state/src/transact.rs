@@ -38,23 +38,23 @@ impl ApplyContext<'_> {
         self.share_payload(pieces)?;
         let mut answers = Vec::with_capacity(part.writes.len());
         for write in &part.writes {
-            let place = self.place(write.target.as_ref())?;
-            let current = self.current(&place)?;
+            let write_target = self.write_target(write.target.as_ref())?;
+            let current = self.current(&write_target)?;
             answers.push(match write.kind.as_ref().ok_or(Malformed("no write"))? {
                 wire::write::Kind::Put(put) => {
                     let new = checked(put.version.as_ref())?;
-                    let mut version = self.next_version(&place, &current)?;
+                    let mut version = self.next_version(&write_target, &current)?;
                     version.content =
-                        self.take_content(&place, put.content.as_ref(), new.size, b"")?;
+                        self.take_content(&write_target, put.content.as_ref(), new.size, b"")?;
                     mark_shared(&mut version, pieces);
-                    self.describe(&place, &mut version, new, new.lock)?;
-                    let answer = written(&place, &version);
-                    self.install(&place, current, version, new.ttl_ms)?;
+                    self.describe(&write_target, &mut version, new, new.lock)?;
+                    let answer = written(&write_target, &version);
+                    self.install(&write_target, current, version, new.ttl_ms)?;
                     Some(answer)
                 }
                 wire::write::Kind::Delete(_) => {
-                    let marker = self.delete_key(&place, current)?;
-                    marker.map(|marker| written(&place, &marker))
+                    let marker = self.delete_key(&write_target, current)?;
+                    marker.map(|marker| written(&write_target, &marker))
                 }
             });
         }
@@ -80,8 +80,8 @@ impl ApplyContext<'_> {
     }
 
     pub fn check(&mut self, number: usize, check: &wire::Check) -> Result<(), Stop> {
-        let place = self.place(check.target.as_ref())?;
-        let current = self.current(&place)?;
+        let write_target = self.write_target(check.target.as_ref())?;
+        let current = self.current(&write_target)?;
         let version = current
             .version
             .as_ref()

@@ -28,7 +28,6 @@ use minikv_proto::{entry as wire, row};
 use super::apply_context::{ApplyContext, Stop, WriteTarget, intent_of, unsupported, written};
 use super::apply_result::Done;
 use super::content::of_row;
-use super::entry::Body;
 use super::write_set::damaged;
 use super::{conditions, keys};
 
@@ -61,27 +60,6 @@ pub(super) fn check_ttl(ttl_ms: u64) -> Result<(), Malformed> {
     }
 }
 
-/// Whether the entry creates a version with a TTL.
-pub(super) fn sets_one(body: &Body) -> bool {
-    let has_ttl = |new: &Option<wire::NewVersion>| new.as_ref().is_some_and(|new| new.ttl_ms > 0);
-    let part_has = |part: &Option<wire::TxnPart>| {
-        let mut writes = part.iter().flat_map(|part| &part.writes);
-        writes.any(|write| match &write.kind {
-            Some(wire::write::Kind::Put(put)) => has_ttl(&put.version),
-            _ => false,
-        })
-    };
-    match body {
-        Body::Put(put) => has_ttl(&put.version),
-        Body::Copy(copy) => has_ttl(&copy.version),
-        Body::CompleteUpload(complete) => has_ttl(&complete.version),
-        Body::Transact(transact) => part_has(&transact.part),
-        Body::Pending(pending) => part_has(&pending.own),
-        Body::Prepare(prepare) => part_has(&prepare.part),
-        _ => false,
-    }
-}
-
 fn key_of(name: row::TimerName) -> Bytes {
     keys::timer(name.index, name.ordinal)
 }
@@ -90,14 +68,14 @@ impl ApplyContext<'_> {
     /// Deletes the timer of the newest version, and sets another one unless `ttl_ms` is 0. The caller writes the row of the key.
     pub fn replace_timer(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         current: &mut row::Current,
         ttl_ms: u64,
     ) -> Result<(), Stop> {
         if let Some(gone) = current.timer.take() {
             let name = gone
                 .name
-                .ok_or_else(|| damaged(&place.current(), "timer has no name"))?;
+                .ok_or_else(|| damaged(&write_target.current(), "timer has no name"))?;
             self.ledger.delete(key_of(name))?;
         }
         if ttl_ms == 0 {
@@ -105,8 +83,8 @@ impl ApplyContext<'_> {
         }
         let name = self.next_timer();
         let timer = row::Timer {
-            bucket: place.bucket.0,
-            key: place.key.clone(),
+            bucket: write_target.bucket.0,
+            key: write_target.key.clone(),
             ttl_ms,
             set_ms: self.now_ms,
         };
@@ -120,18 +98,18 @@ impl ApplyContext<'_> {
 
     /// Restarts the TTL of the newest version without creating a new version.
     pub fn renew(&mut self, renew: &wire::Renew) -> Result<Done, Stop> {
-        let place = self.place(renew.target.as_ref())?;
+        let write_target = self.write_target(renew.target.as_ref())?;
         check_ttl(renew.ttl_ms)?;
-        let mut current = self.current(&place)?;
+        let mut current = self.current(&write_target)?;
         conditions::check(renew.conditions.as_ref(), current.version.as_ref())?;
         let object = current.version.as_ref().filter(|v| !v.delete_marker);
         let object = object.ok_or(Refusal::NoSuchKey)?;
         if renew.seq.is_some_and(|seq| seq != object.seq) {
             return Err(Refusal::PreconditionFailed.into());
         }
-        let answer = Done::Written(written(&place, object));
-        self.replace_timer(&place, &mut current, renew.ttl_ms)?;
-        self.put_current(&place, &current)?;
+        let answer = Done::Written(written(&write_target, object));
+        self.replace_timer(&write_target, &mut current, renew.ttl_ms)?;
+        self.put_current(&write_target, &current)?;
         Ok(answer)
     }
 
@@ -158,25 +136,25 @@ impl ApplyContext<'_> {
     /// Deletes the key of an expired timer. Returns false if an undecided transaction holds the
     /// key or its bucket.
     fn time_out_key(&mut self, name: row::TimerName, timer: &row::Timer) -> Result<bool, Stop> {
-        let place = self.place_of(timer)?;
-        let current = self.current_row(&place)?;
+        let write_target = self.timer_target(timer)?;
+        let current = self.current_row(&write_target)?;
         let is_closed = self
-            .bucket(place.bucket)?
+            .bucket(write_target.bucket)?
             .is_some_and(|row| row.closing.is_some());
-        if is_closed || intent_of(&place, &current)?.is_some() {
+        if is_closed || intent_of(&write_target, &current)?.is_some() {
             return Ok(false);
         }
         let named = current.timer.and_then(|timer| timer.name);
         if named != Some(name) {
             return Err(damaged(&key_of(name), "timer is not referenced by its key").into());
         }
-        self.delete_key(&place, current)?;
+        self.delete_key(&write_target, current)?;
         Ok(true)
     }
 
     /// The write target for a timer's key, built from the group's own bucket state. That state is
     /// current, because a bucket change is acknowledged only once all groups have it.
-    fn place_of(&mut self, timer: &row::Timer) -> Result<WriteTarget, Stop> {
+    fn timer_target(&mut self, timer: &row::Timer) -> Result<WriteTarget, Stop> {
         let bucket = BucketId(timer.bucket);
         let key: Bytes = timer.key.clone();
         let facts = self.bucket(bucket)?.and_then(|row| row.facts);

@@ -109,12 +109,12 @@ impl ApplyContext<'_> {
     }
 
     /// Finishes the part of a participant.
-    pub fn finish_txn(&mut self, finish: &wire::Finish) -> Result<Done, Stop> {
+    pub(crate) fn finish_txn(&mut self, finish: &wire::Finish) -> Result<Done, Stop> {
         self.finish_part(txn_id(finish.txn.as_ref())?, finish.committed)?;
         Ok(Done::Nothing)
     }
 
-    pub fn drop_txn(&mut self, drop: &wire::DropTxn) -> Result<Done, Stop> {
+    pub(crate) fn drop_txn(&mut self, drop: &wire::DropTxn) -> Result<Done, Stop> {
         let id = txn_id(drop.txn.as_ref())?;
         let key = keys::txn(id);
         let Some(record) = self.ledger.row::<row::Txn>(&key)? else {

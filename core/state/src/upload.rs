@@ -32,12 +32,12 @@ const MAX_EXPIRED: usize = 100;
 
 impl ApplyContext<'_> {
     pub fn create_upload(&mut self, create: &wire::CreateUpload) -> Result<Done, Stop> {
-        let place = self.place(create.target.as_ref())?;
+        let write_target = self.write_target(create.target.as_ref())?;
         if create.meta.len() > MAX_META {
             return Err(Malformed("metadata too large").into());
         }
         let lock = create.lock.map(lock::checked).transpose()?;
-        if lock.is_some() && place.lock.is_none() {
+        if lock.is_some() && write_target.lock.is_none() {
             return Err(Refusal::NoLock.into());
         }
         let name = self.upload_name()?;
@@ -47,18 +47,23 @@ impl ApplyContext<'_> {
             lock,
         };
         self.ledger.put_new_row(
-            keys::open_upload(place.vshard, place.bucket, &place.key, &name),
+            keys::open_upload(
+                write_target.vshard,
+                write_target.bucket,
+                &write_target.key,
+                &name,
+            ),
             &open,
         )?;
         let upload = row::Upload {
-            bucket: place.bucket.0,
-            key: place.key.clone(),
+            bucket: write_target.bucket.0,
+            key: write_target.key.clone(),
             ..row::Upload::default()
         };
         self.ledger
-            .put_new_row(keys::upload(place.vshard, &name), &upload)?;
+            .put_new_row(keys::upload(write_target.vshard, &name), &upload)?;
         self.charge(
-            place.bucket,
+            write_target.bucket,
             Delta {
                 uploads: 1,
                 ..Delta::default()
@@ -70,10 +75,10 @@ impl ApplyContext<'_> {
     /// The upload with this name, if it belongs to this key and is open.
     pub fn open_upload(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         name: &UploadName,
     ) -> Result<row::Upload, Stop> {
-        let upload = self.upload_of(place, name)?;
+        let upload = self.upload_of(write_target, name)?;
         if upload.completed.is_some() {
             Err(Refusal::NoSuchUpload.into())
         } else {
@@ -81,24 +86,36 @@ impl ApplyContext<'_> {
         }
     }
 
-    fn upload_of(&mut self, place: &WriteTarget, name: &UploadName) -> Result<row::Upload, Stop> {
-        let upload: Option<row::Upload> = self.ledger.row(&keys::upload(place.vshard, name))?;
-        let ours = |u: &row::Upload| u.bucket == place.bucket.0 && u.key == place.key && !u.freed;
+    fn upload_of(
+        &mut self,
+        write_target: &WriteTarget,
+        name: &UploadName,
+    ) -> Result<row::Upload, Stop> {
+        let upload: Option<row::Upload> =
+            self.ledger.row(&keys::upload(write_target.vshard, name))?;
+        let ours = |u: &row::Upload| {
+            u.bucket == write_target.bucket.0 && u.key == write_target.key && !u.freed
+        };
         Ok(upload.filter(ours).ok_or(Refusal::NoSuchUpload)?)
     }
 
-    pub fn claim_part(&mut self, claim: &wire::ClaimPart) -> Result<Done, Stop> {
-        let place = self.place(claim.target.as_ref())?;
+    pub(crate) fn claim_part(&mut self, claim: &wire::ClaimPart) -> Result<Done, Stop> {
+        let write_target = self.write_target(claim.target.as_ref())?;
         let name = upload_name(&claim.upload)?;
-        let mut upload = self.open_upload(&place, &name)?;
+        let mut upload = self.open_upload(&write_target, &name)?;
         let number = u16::try_from(claim.number)
             .ok()
             .filter(|n| (1..=MAX_PART).contains(&u32::from(*n)));
         let number = number.ok_or(Refusal::InvalidPart(claim.number))?;
         let new = checked(claim.part.as_ref())?;
-        let content = self.take_content(&place, claim.content.as_ref(), new.size, &claim.upload)?;
+        let content = self.take_content(
+            &write_target,
+            claim.content.as_ref(),
+            new.size,
+            &claim.upload,
+        )?;
 
-        let key = keys::part(place.vshard, &name, number);
+        let key = keys::part(write_target.vshard, &name, number);
         let replaced: Option<row::Part> = self.ledger.row(&key)?;
         let mut bytes = new.size as i64;
         match replaced {
@@ -117,7 +134,7 @@ impl ApplyContext<'_> {
         };
         self.ledger.put_row(key, &part)?;
         self.charge(
-            place.bucket,
+            write_target.bucket,
             Delta {
                 bytes,
                 ..Delta::default()
@@ -126,16 +143,16 @@ impl ApplyContext<'_> {
         upload.bytes = upload.bytes.wrapping_add_signed(bytes);
         upload.counter += 1;
         self.ledger
-            .put_row(keys::upload(place.vshard, &name), &upload)?;
+            .put_row(keys::upload(write_target.vshard, &name), &upload)?;
         Ok(Done::PartCounter(upload.counter))
     }
 
     pub fn complete_upload(&mut self, complete: &wire::CompleteUpload) -> Result<Done, Stop> {
-        let place = self.place(complete.target.as_ref())?;
+        let write_target = self.write_target(complete.target.as_ref())?;
         let name = upload_name(&complete.upload)?;
-        let mut upload = self.upload_of(&place, &name)?;
+        let mut upload = self.upload_of(&write_target, &name)?;
         if let Some(completed) = upload.completed {
-            return Ok(Done::Completed(completed_before(&place, &completed)));
+            return Ok(Done::Completed(completed_before(&write_target, &completed)));
         }
         if upload.counter != complete.counter {
             return Err(TryAgain::PartsChanged.into());
@@ -149,10 +166,10 @@ impl ApplyContext<'_> {
         {
             return Err(Malformed("list of parts").into());
         }
-        let current = self.current(&place)?;
+        let current = self.current(&write_target)?;
         conditions::check(complete.conditions.as_ref(), current.version.as_ref())?;
 
-        let mut version = self.next_version(&place, &current)?;
+        let mut version = self.next_version(&write_target, &current)?;
         let content = row::UploadContent {
             upload: complete.upload.clone(),
             parts: complete.parts.clone(),
@@ -162,11 +179,16 @@ impl ApplyContext<'_> {
             kind,
             shared: false,
         });
-        let open_key = keys::open_upload(place.vshard, place.bucket, &place.key, &name);
+        let open_key = keys::open_upload(
+            write_target.vshard,
+            write_target.bucket,
+            &write_target.key,
+            &name,
+        );
         let open: Option<row::OpenUpload> = self.ledger.row(&open_key)?;
         let open = open.ok_or_else(|| damaged(&open_key, "an open upload is not listed"))?;
-        self.describe(&place, &mut version, new, open.lock)?;
-        self.preserve(&place, &current, &mut version)?;
+        self.describe(&write_target, &mut version, new, open.lock)?;
+        self.preserve(&write_target, &current, &mut version)?;
         // A repeated Complete is recognized by the ETag of its parts, not by a preserved one.
         let completed = row::Completed {
             seq: version.seq,
@@ -177,13 +199,13 @@ impl ApplyContext<'_> {
             parts: complete.parts.clone(),
         };
         let answer = Completed {
-            written: written(&place, &version),
+            written: written(&write_target, &version),
             etag: new.etag.clone(),
             size: version.size,
         };
         // From now on the version is charged for the bytes of the listed parts.
         self.charge(
-            place.bucket,
+            write_target.bucket,
             Delta {
                 bytes: -(version.size as i64),
                 uploads: -1,
@@ -193,19 +215,19 @@ impl ApplyContext<'_> {
         self.ledger.delete(open_key)?;
         upload.completed = Some(completed);
         self.ledger
-            .put_row(keys::upload(place.vshard, &name), &upload)?;
+            .put_row(keys::upload(write_target.vshard, &name), &upload)?;
         if !all_listed {
-            self.free_upload(place.vshard, &complete.upload, true)?;
+            self.free_upload(write_target.vshard, &complete.upload, true)?;
         }
-        self.install(&place, current, version, new.ttl_ms)?;
+        self.install(&write_target, current, version, new.ttl_ms)?;
         Ok(Done::Completed(answer))
     }
 
     pub fn abort_upload(&mut self, abort: &wire::AbortUpload) -> Result<Done, Stop> {
-        let place = self.place(abort.target.as_ref())?;
+        let write_target = self.write_target(abort.target.as_ref())?;
         let name = upload_name(&abort.upload)?;
-        let upload = self.open_upload(&place, &name)?;
-        self.end_upload(place.vshard, &name, &upload)?;
+        let upload = self.open_upload(&write_target, &name)?;
+        self.end_upload(write_target.vshard, &name, &upload)?;
         Ok(Done::Nothing)
     }
 
@@ -235,7 +257,7 @@ impl ApplyContext<'_> {
     }
 
     /// Ends an open upload without a version. Its parts stay charged until they are moved to the free list.
-    pub fn end_upload(
+    pub(crate) fn end_upload(
         &mut self,
         vshard: VShard,
         name: &UploadName,
@@ -256,10 +278,10 @@ impl ApplyContext<'_> {
 }
 
 /// The result of the original Complete.
-fn completed_before(place: &WriteTarget, completed: &row::Completed) -> Completed {
+fn completed_before(write_target: &WriteTarget, completed: &row::Completed) -> Completed {
     Completed {
         written: Written {
-            id: VersionId::seal(place.vshard, completed.seq),
+            id: VersionId::seal(write_target.vshard, completed.seq),
             is_null: completed.null,
             modified_ms: completed.modified_ms,
         },

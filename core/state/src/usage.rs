@@ -44,7 +44,7 @@ impl Delta {
     }
 
     /// The usage change when `new` is a delete marker that hides an object.
-    pub fn hiding(before: Option<&row::Version>, new: &row::Version) -> Delta {
+    pub(crate) fn hiding(before: Option<&row::Version>, new: &row::Version) -> Delta {
         let hides = new.delete_marker && before.is_some_and(|before| !before.delete_marker);
         Delta {
             hiding_markers: i64::from(hides),
@@ -125,7 +125,7 @@ fn add_to<T: PartialEq>(list: &mut Vec<(T, Delta)>, name: T, delta: Delta) {
 
 impl ApplyContext<'_> {
     /// Records a usage change for `book` to apply.
-    pub fn charge(&mut self, bucket: BucketId, delta: Delta) -> Result<(), Stop> {
+    pub(crate) fn charge(&mut self, bucket: BucketId, delta: Delta) -> Result<(), Stop> {
         let row = self.bucket(bucket)?;
         let Some(facts) = row.and_then(|row| row.facts.as_ref()) else {
             return Err(damaged(
@@ -141,7 +141,7 @@ impl ApplyContext<'_> {
     }
 
     /// Applies all usage changes if the quota shares cover them, and writes the bucket rows.
-    pub fn book(&mut self) -> Result<(), Stop> {
+    pub(crate) fn book(&mut self) -> Result<(), Stop> {
         let charges = std::mem::take(&mut self.charges);
         for (bucket, delta) in charges.buckets {
             if delta == Delta::default() {

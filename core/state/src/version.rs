@@ -40,7 +40,7 @@ impl ApplyContext<'_> {
     /// A version that will follow `current`, still without content.
     pub fn next_version(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         current: &row::Current,
     ) -> Result<row::Version, Stop> {
         let previous_ms = current
@@ -48,8 +48,8 @@ impl ApplyContext<'_> {
             .as_ref()
             .map_or(0, |version| version.modified_ms);
         Ok(row::Version {
-            seq: self.next_seq(place.vshard)?,
-            null: place.versioning != row::Versioning::Enabled,
+            seq: self.next_seq(write_target.vshard)?,
+            null: write_target.versioning != row::Versioning::Enabled,
             modified_ms: self.time_after(previous_ms)?,
             ..row::Version::default()
         })
@@ -57,12 +57,12 @@ impl ApplyContext<'_> {
 
     pub fn delete_marker(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         current: &row::Current,
     ) -> Result<row::Version, Stop> {
         Ok(row::Version {
             delete_marker: true,
-            ..self.next_version(place, current)?
+            ..self.next_version(write_target, current)?
         })
     }
 
@@ -70,26 +70,28 @@ impl ApplyContext<'_> {
     /// the existing null version; all other versions are kept.
     pub fn install(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         mut current: row::Current,
         new: row::Version,
         ttl_ms: u64,
     ) -> Result<(), Stop> {
-        self.note_written(place, current.version.as_ref(), &new)?;
-        self.replace_timer(place, &mut current, ttl_ms)?;
+        self.note_written(write_target, current.version.as_ref(), &new)?;
+        self.replace_timer(write_target, &mut current, ttl_ms)?;
         self.charge(
-            place.bucket,
+            write_target.bucket,
             Delta::version(&new, 1)
                 + Delta::newest(current.version.as_ref(), Some(&new))
                 + Delta::hiding(current.version.as_ref(), &new),
         )?;
         if new.null && current.null_seq != 0 {
-            let replaced = self.take_older(place, current.null_seq)?;
-            self.drop_version(place, replaced)?;
+            let replaced = self.take_older(write_target, current.null_seq)?;
+            self.drop_version(write_target, replaced)?;
             current.null_seq = 0;
         }
         match current.version.take() {
-            Some(replaced) if new.null && replaced.null => self.drop_version(place, replaced)?,
+            Some(replaced) if new.null && replaced.null => {
+                self.drop_version(write_target, replaced)?
+            }
             Some(former) => {
                 assert!(
                     former.seq < new.seq,
@@ -99,19 +101,24 @@ impl ApplyContext<'_> {
                     current.null_seq = former.seq;
                 }
                 self.ledger.put_row(
-                    keys::older(place.vshard, place.bucket, &place.key, former.seq),
+                    keys::older(
+                        write_target.vshard,
+                        write_target.bucket,
+                        &write_target.key,
+                        former.seq,
+                    ),
                     &former,
                 )?;
             }
             None => {}
         }
         current.version = Some(new);
-        self.put_current(place, &current)
+        self.put_current(write_target, &current)
     }
 
     pub fn find(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         current: &row::Current,
         which: VersionRef,
     ) -> Result<Option<row::Version>, Stop> {
@@ -127,23 +134,26 @@ impl ApplyContext<'_> {
             VersionRef::Null => current.null_seq,
             VersionRef::Seq(seq) => seq,
         };
-        Ok(self
-            .ledger
-            .row(&keys::older(place.vshard, place.bucket, &place.key, seq))?)
+        Ok(self.ledger.row(&keys::older(
+            write_target.vshard,
+            write_target.bucket,
+            &write_target.key,
+            seq,
+        ))?)
     }
 
     /// Finds the object that a command modifies: the newest version, or the specified one. A delete
     /// marker is rejected; the gateway then reads the key again to give its client the details.
-    pub fn find_object(
+    pub(crate) fn find_object(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         current: &row::Current,
         which: Option<VersionRef>,
     ) -> Result<row::Version, Stop> {
         let found = match which {
             None => current.version.clone().ok_or(Refusal::NoSuchKey)?,
             Some(which) => self
-                .find_named(place, current, which)?
+                .find_named(write_target, current, which)?
                 .ok_or(Refusal::NoSuchVersion)?,
         };
         if found.delete_marker {
@@ -156,7 +166,7 @@ impl ApplyContext<'_> {
     /// the newest.
     pub fn remove(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         mut current: row::Current,
         gone: row::Version,
     ) -> Result<(), Stop> {
@@ -166,13 +176,13 @@ impl ApplyContext<'_> {
             .as_ref()
             .is_some_and(|version| version.seq == gone.seq);
         if was_newest {
-            self.replace_timer(place, &mut current, 0)?;
-            current.version = self.newest_older(place, gone.seq)?;
+            self.replace_timer(write_target, &mut current, 0)?;
+            current.version = self.newest_older(write_target, gone.seq)?;
             if let Some(uncovered) = &current.version {
                 self.ledger.delete(keys::older(
-                    place.vshard,
-                    place.bucket,
-                    &place.key,
+                    write_target.vshard,
+                    write_target.bucket,
+                    &write_target.key,
                     uncovered.seq,
                 ))?;
                 if uncovered.null {
@@ -180,42 +190,53 @@ impl ApplyContext<'_> {
                 }
             }
             self.charge(
-                place.bucket,
+                write_target.bucket,
                 Delta::newest(Some(&gone), current.version.as_ref()),
             )?;
-            self.put_current(place, &current)?;
+            self.put_current(write_target, &current)?;
         } else {
             self.ledger.delete(keys::older(
-                place.vshard,
-                place.bucket,
-                &place.key,
+                write_target.vshard,
+                write_target.bucket,
+                &write_target.key,
                 gone.seq,
             ))?;
             if gone.null {
                 current.null_seq = 0;
-                self.put_current(place, &current)?;
+                self.put_current(write_target, &current)?;
             }
         }
-        self.note_removed(place, before, current.version.as_ref(), &gone)?;
-        self.drop_version(place, gone)
+        self.note_removed(write_target, before, current.version.as_ref(), &gone)?;
+        self.drop_version(write_target, gone)
     }
 
     /// Starts at the newest version's sequence number, past the tombstones of all higher ones.
     fn newest_older(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         newest_seq: u64,
     ) -> Result<Option<row::Version>, Stop> {
-        let range = keys::olders_of_key(place.vshard, place.bucket, &place.key);
-        let first = keys::older(place.vshard, place.bucket, &place.key, newest_seq);
+        let range =
+            keys::olders_of_key(write_target.vshard, write_target.bucket, &write_target.key);
+        let first = keys::older(
+            write_target.vshard,
+            write_target.bucket,
+            &write_target.key,
+            newest_seq,
+        );
         match self.ledger.scan_from(&range, &first, 1)?.pop() {
             Some((key, row)) => Ok(Some(decode(&key, row)?)),
             None => Ok(None),
         }
     }
 
-    fn take_older(&mut self, place: &WriteTarget, seq: u64) -> Result<row::Version, Stop> {
-        let key = keys::older(place.vshard, place.bucket, &place.key, seq);
+    fn take_older(&mut self, write_target: &WriteTarget, seq: u64) -> Result<row::Version, Stop> {
+        let key = keys::older(
+            write_target.vshard,
+            write_target.bucket,
+            &write_target.key,
+            seq,
+        );
         let version = self
             .ledger
             .row(&key)?
@@ -226,11 +247,11 @@ impl ApplyContext<'_> {
 
     /// Releases the content and usage of a version that is no longer in any row. Every removed
     /// version passes through here, so this is where object lock and snapshots protect it.
-    fn drop_version(&mut self, place: &WriteTarget, gone: row::Version) -> Result<(), Stop> {
+    fn drop_version(&mut self, write_target: &WriteTarget, gone: row::Version) -> Result<(), Stop> {
         self.check_lock(&gone)?;
-        self.check_snapshots(place, &gone)?;
-        self.drop_alias(place, &gone)?;
-        self.charge(place.bucket, Delta::version(&gone, -1))?;
-        self.drop_content(place.vshard, gone.content)
+        self.check_snapshots(write_target, &gone)?;
+        self.drop_alias(write_target, &gone)?;
+        self.charge(write_target.bucket, Delta::version(&gone, -1))?;
+        self.drop_content(write_target.vshard, gone.content)
     }
 }

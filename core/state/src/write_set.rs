@@ -1,7 +1,6 @@
-//! The write set of one entry: a view with the entry's own changes on top.
+//! The write set of one entry.
 //!
 //! Always true:
-//! * A read sees earlier writes of the same entry.
 //! * The returned changes are exactly the rows whose final value differs from the original.
 //! * The old value of every changed row is known, so the digest can be kept up to date.
 
@@ -15,6 +14,18 @@ use prost::Message;
 
 use crate::keys::KeyRange;
 
+/// A transaction's write buffer, for one Raft entry: a view of the rows with the entry's own changes on top. A read
+/// sees earlier writes of the same entry. If the view holds `a = 1` and `b = 2`:
+///
+/// | Call        | Returns | Recorded (before, now) |
+/// |-------------|---------|------------------------|
+/// | `put(a, 5)` |         | `a`: 1, 5              |
+/// | `get(a)`    | 5       |                        |
+/// | `put(b, 2)` |         | `b`: 2, 2              |
+/// | `delete(c)` |         | `c`: none, none        |
+///
+/// `finish` returns one change, `a = 5`, because `b` and `c` end as they began. The write set never writes to the
+/// engine, so `undo` can discard the changes of a rejected command.
 pub(super) struct WriteSet<'a> {
     view: &'a dyn View,
     rows: BTreeMap<RowKey, Touched>,
@@ -65,7 +76,7 @@ impl<'a> WriteSet<'a> {
     }
 
     /// Counts reads and writes that bypass this set.
-    pub fn count_operations(&mut self, operations: u32) {
+    pub(crate) fn count_operations(&mut self, operations: u32) {
         self.operations += operations;
     }
 
@@ -91,17 +102,21 @@ impl<'a> WriteSet<'a> {
         self.change(key, Some(row))
     }
 
-    pub fn put_row(&mut self, key: Bytes, row: &impl Message) -> Result<(), EngineError> {
+    pub(crate) fn put_row(&mut self, key: Bytes, row: &impl Message) -> Result<(), EngineError> {
         self.put(key, Bytes::from(row.encode_to_vec()))
     }
 
     /// Writes a row that cannot exist yet, for example because this entry's index is in its key.
     /// Saves a read.
-    pub fn put_new_row(&mut self, key: Bytes, row: &impl Message) -> Result<(), EngineError> {
+    pub(crate) fn put_new_row(
+        &mut self,
+        key: Bytes,
+        row: &impl Message,
+    ) -> Result<(), EngineError> {
         self.put_new(key, Bytes::from(row.encode_to_vec()))
     }
 
-    pub fn put_new(&mut self, key: Bytes, row: Bytes) -> Result<(), EngineError> {
+    pub(crate) fn put_new(&mut self, key: Bytes, row: Bytes) -> Result<(), EngineError> {
         debug_assert!(
             matches!(self.view.get(&key), Ok(None) | Err(_)),
             "the row already exists"
@@ -122,7 +137,7 @@ impl<'a> WriteSet<'a> {
     }
 
     /// Deletes a row that `scan` has just returned. Saves a read.
-    pub fn delete_found(&mut self, key: Bytes, row: Bytes) {
+    pub(crate) fn delete_found(&mut self, key: Bytes, row: Bytes) {
         self.operations += 1;
         let touched = self.rows.entry(key.into()).or_insert(Touched {
             before: Some(row),
@@ -170,7 +185,7 @@ impl<'a> WriteSet<'a> {
 
     /// Like `scan`, if the caller knows that the range has no row before `first`. Counts the same
     /// operations, because their number decides how much an entry does on every replica.
-    pub fn scan_from(
+    pub(crate) fn scan_from(
         &mut self,
         range: &KeyRange,
         first: &[u8],

@@ -22,8 +22,8 @@ use minikv_server::data_dir::locate;
 use super::client::endpoint::Endpoint;
 use super::client::trust::Trust;
 use super::exit::{Exit, Failure};
-use super::port_pair::{self, AddressSource, SourceKind};
-use super::server_profile;
+use crate::client::port_pair::{self, AddressSource, SourceKind};
+use crate::setup::server_profile;
 
 /// The region that most clients default to.
 pub(crate) const DEFAULT_REGION: &str = "us-east-1";
@@ -295,7 +295,7 @@ impl ServerConnection {
     }
 
     /// The CA that other clients need. `None` over plain HTTP, or if the system CAs are sufficient.
-    pub fn ca_for_clients(&self) -> Option<String> {
+    pub(crate) fn ca_for_clients(&self) -> Option<String> {
         let ca = self.trust.own_ca.as_ref().or(self.trust.ca_cert.as_ref());
         let ca = ca.filter(|_| self.s3.is_https())?;
         let absolute = std::path::absolute(ca).unwrap_or_else(|_| ca.clone());
@@ -356,7 +356,7 @@ fn is_on_failed_drive(bundle: &std::path::Path) -> bool {
     bundle.ends_with("mirror/data/tls/ca.pem") && std::fs::read(bundle).is_err()
 }
 
-/// In a mirrored data directory, the copy that the file names may have moved to another drive.
+/// The server may see its data directory at another path. Up to 0.6, it also named one copy of a mirror.
 fn own_ca(file: &CredentialsFile, data_dir: &std::path::Path) -> Option<PathBuf> {
     let (named, here) = (file.ca_cert.clone()?, data_dir.join("tls/ca.pem"));
     let has_moved = !named.exists() && here.exists();
@@ -455,7 +455,7 @@ mod tests {
             server_cert: None,
             region: Some("eu-central-1".into()),
         };
-        credentials::write(dir.path(), &file).unwrap();
+        credentials::write(&dir.path().into(), &file, None).unwrap();
         dir
     }
 

@@ -17,7 +17,7 @@ const VERBS: [&str; 13] = [
 /// Commands that work on local files.
 const LOCAL: [&str; 2] = ["profile", "recover"];
 
-pub fn name_server(matches: &ArgMatches, output: Output) {
+pub(crate) fn name_server(matches: &ArgMatches, output: Output) {
     if !output.json
         && let Some(server) = server_of(matches)
     {

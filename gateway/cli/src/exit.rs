@@ -35,9 +35,22 @@ impl From<Exit> for ExitCode {
     }
 }
 
+/// What a command needs to know about a failure beyond its exit code and error code.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FailureKind {
+    /// The node has lost the snapshot of a running backup, so no retry can succeed.
+    BackupEnded,
+    /// The server has not loaded its master key.
+    KeysLocked,
+    /// The source of an import failed, not its destination.
+    AtSource,
+    Other,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     pub exit: Exit,
+    pub kind: FailureKind,
     pub what: String,
     /// What the user can do about it; often a command.
     pub fix: Option<String>,
@@ -51,6 +64,7 @@ impl Failure {
     pub fn new(exit: Exit, what: impl Into<String>) -> Failure {
         Failure {
             exit,
+            kind: FailureKind::Other,
             what: what.into(),
             fix: None,
             code: None,

@@ -18,7 +18,7 @@ const SIGNALS: [SignalKind; 3] = [
 ];
 
 /// Cancels the work on the first signal. `fix` tells the user how to continue.
-pub async fn until_stopped<T>(
+pub(crate) async fn until_stopped<T>(
     work: impl Future<Output = Result<T, Failure>>,
     fix: &str,
 ) -> Result<T, Failure> {
@@ -30,7 +30,7 @@ pub async fn until_stopped<T>(
 
 /// Runs `work` and then `cleanup`. A signal drops the work, and ends the process after the cleanup.
 /// The work must not block the thread indefinitely, as a write to a pipe can.
-pub async fn with_cleanup<T>(
+pub(crate) async fn with_cleanup<T>(
     work: impl Future<Output = T>,
     cleanup: impl Future<Output = ()>,
 ) -> T {

@@ -1,4 +1,4 @@
-//! The command line: one file per subcommand.
+//! The command line: one folder per group of commands, and one file per command.
 //!
 //! Always true:
 //! * `minikv` alone is `minikv server`;
@@ -16,100 +16,40 @@ pub mod connection;
 pub mod exit;
 pub mod output;
 
-mod access_key;
-mod apply;
-mod argument_errors;
-mod audit;
+mod access;
+mod arguments;
 mod backup;
-mod bucket;
-mod bucket_grant;
-mod bucket_snapshot;
-mod bucket_tenant;
-mod client_config;
-mod clock;
-mod cluster;
-mod cluster_scale_down;
-mod cluster_status;
-mod completion;
-mod condition;
-mod config;
+mod buckets;
 mod confirm;
-mod copy;
-mod credentials;
-mod default_bucket;
-mod delete;
 mod destructive;
-mod dev_cluster;
-mod doctor;
-mod drive;
-mod drive_list;
-mod env;
-mod erasure;
-mod explain;
 mod export;
-mod get;
-mod group;
-mod health;
-mod help;
-mod identity;
-mod idp;
-mod impact;
 mod import;
 mod interrupt;
-mod key;
-mod leading_options;
-mod login;
-mod ls;
-mod maintenance;
-mod man;
-mod monthly_usage;
-mod multipart;
-mod notify_target;
-mod object_listing;
-mod partial_file;
-mod path_flags;
-mod policy;
-mod port_pair;
-mod profile;
-mod put;
-mod quota;
-mod range;
-mod rate_limits;
-mod rebalance;
-mod recover;
-mod recover_cluster;
-mod release_0_2;
-mod replication;
-mod rewind;
+mod key_value;
+mod objects;
+mod operations;
 mod server;
-mod server_profile;
-mod session;
-mod share;
-mod site;
+mod setup;
 mod standby;
-mod stat;
-mod status;
-mod tenant;
-mod tenant_purge;
-mod time_argument;
-mod token;
-mod txn;
-mod upload;
-mod usage;
-mod user;
-mod value_file;
-mod versioning;
-mod watch;
-mod whoami;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-#[doc(hidden)]
+use access::{access_key, apply, audit, group, idp, login, policy, session, tenant, user, whoami};
+use arguments::{argument_errors, bucket_tenant, help, leading_options, path_flags};
 pub use backup::parsers as backup_parsers;
+use buckets::{bucket, notify_target, quota, replication, site, usage};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use exit::{Exit, Failure};
+use key_value::{range, txn, watch};
+use objects::{copy, delete, get, ls, put, share, stat};
+use operations::{
+    clock, cluster, doctor, drive, erasure, explain, health, maintenance, rebalance, recover,
+    status,
+};
 use output::Output;
+use server::{config, credentials, dev_cluster, key};
+use setup::{client_config, completion, env, man, server_profile};
 
 const EXAMPLES: &str = "\
 Run `minikv COMMAND --help` for options and examples. Without a command, minikv starts a server; see `minikv server --help`.

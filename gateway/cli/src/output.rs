@@ -81,7 +81,7 @@ impl Output {
     }
 
     /// The bar is hidden when standard error is not a terminal.
-    pub fn progress_bar(&self, bytes: u64) -> ProgressBar {
+    pub(crate) fn progress_bar(&self, bytes: u64) -> ProgressBar {
         if self.json || !std::io::stderr().is_terminal() {
             return ProgressBar::hidden();
         }

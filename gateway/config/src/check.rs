@@ -5,7 +5,9 @@ use std::ops::RangeInclusive;
 
 use super::error::ConfigError;
 use super::users::is_access_key;
-use super::{Config, IpNetwork, ListenAddr, ServerRole, TlsMode, weak_root};
+use minikv_model::object::network::IpNetwork;
+
+use super::{Config, ListenAddr, ServerRole, TlsMode, weak_root};
 use minikv_model::object::origin::is_address;
 
 /// Minimum length of a secret key when the server listens on a non-loopback address.
@@ -46,11 +48,7 @@ const WELL_KNOWN: &[&str] = &[
 ];
 
 /// Whether a server may start with these settings.
-pub fn startable(config: &Config) -> Result<(), ConfigError> {
-    startable_with(config, false)
-}
-
-pub(super) fn startable_with(config: &Config, allows_weak_root: bool) -> Result<(), ConfigError> {
+pub(super) fn startable(config: &Config) -> Result<(), ConfigError> {
     if config.data_dir.as_os_str().is_empty() {
         return Err(ConfigError::EmptyDataDir);
     }
@@ -75,7 +73,7 @@ pub(super) fn startable_with(config: &Config, allows_weak_root: bool) -> Result<
             if secret.expose().is_empty() {
                 return Err(ConfigError::EmptySecret);
             }
-            if !allows_weak_root {
+            if !config.allow_weak_root_secret {
                 root_credentials(config, access, secret.expose())?;
             }
         }
@@ -109,7 +107,7 @@ pub(super) fn startable_with(config: &Config, allows_weak_root: bool) -> Result<
             return Err(ConfigError::InvalidUrl { key, name });
         }
     }
-    let is_network = |text: &&String| text.parse::<IpNetwork>().is_ok();
+    let is_network = |text: &&String| IpNetwork::parse(text).is_some();
     if let Some(other) = config.trusted_proxies.iter().find(|text| !is_network(text)) {
         return Err(ConfigError::InvalidProxy {
             name: other.clone(),

@@ -13,7 +13,7 @@ pub struct Field {
     pub docs: &'static [&'static str],
 }
 
-/// Declares the struct and adds `FIELDS: &[Field]` to it.
+/// Declares the struct and adds `FIELDS` and `changed_fields` to it.
 macro_rules! documented {
     (
         $(#[$outer:meta])*
@@ -41,6 +41,12 @@ macro_rules! documented {
                     },
                 )*
             ];
+
+            /// Compares the values themselves, because a secret is redacted when it is serialized.
+            fn changed_fields(&self, other: &$name) -> Vec<&'static str> {
+                let compared = [$((stringify!($field), self.$field != other.$field),)*];
+                compared.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect()
+            }
         }
     };
 }

@@ -18,7 +18,7 @@ use super::{Config, home};
 
 /// The limits of the file in which a node records its drives.
 pub const MAX_DRIVES: usize = 200;
-pub const MAX_PATH_BYTES: usize = 255;
+pub(crate) const MAX_PATH_BYTES: usize = 255;
 /// The only place on a drive where a data directory may be.
 pub const DATA_DIR_ON_DRIVE: &str = "minikv-data";
 

@@ -126,6 +126,5 @@ mod tests {
             .collect();
         let loaded = crate::tests::server_settings(&text, &[], &[]).unwrap();
         assert_eq!(loaded.config, Config::default());
-        assert_eq!(loaded.added, crate::added::AddedSettings::default());
     }
 }

@@ -143,7 +143,6 @@ mod tests {
         ]);
         let config = load(&ConfigArguments::default(), &environment)
             .unwrap()
-            .loaded
             .config;
         assert_eq!(config.data_dir, home.join("data"));
         assert_eq!(config.keyring, Some(home.join("ring")));
@@ -159,7 +158,7 @@ mod tests {
             ..ConfigArguments::default()
         };
         let environment = variables(&[("MINIO_VOLUMES", "~/volume")]);
-        let config = load(&given, &environment).unwrap().loaded.config;
+        let config = load(&given, &environment).unwrap().config;
         assert_eq!(config.tls_cert, Some(home.join("c")));
         assert_eq!(config.tls_key, Some(home.join("k")));
         assert_eq!(config.data_dir, home.join("volume"));

@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 
 use secrecy::SecretString;
 
-use super::added::AddedSettings;
 use super::environment::{Environment, SettingOrigin};
 use super::error::ConfigError;
 use super::minio::table::unquoted;
@@ -57,6 +56,7 @@ pub struct StaticKey {
 pub struct VaultSettings {
     pub address: String,
     pub address_origin: SettingOrigin,
+    pub allow_plaintext: bool,
     pub ca_cert: Option<(PathBuf, SettingOrigin)>,
     pub namespace: Option<String>,
     pub key: TransitKey,
@@ -97,14 +97,14 @@ pub fn invalid(key: &str, origin: SettingOrigin, what: impl Into<String>) -> Con
 impl KmsSettings {
     /// `keyring` is that setting, which takes precedence over MinIO's key.
     pub(super) fn read(
-        added: &AddedSettings,
+        config: &Config,
         origins: &Origins,
         environment: &Environment,
         keyring: Option<&Path>,
     ) -> Result<KmsSettings, ConfigError> {
         reject_unknown_variables(environment)?;
         let has_keyring = keyring.is_some_and(|path| !path.as_os_str().is_empty());
-        if !has_keyring && given(added.vault_addr.as_deref()).is_none() {
+        if !has_keyring && given(config.vault_addr.as_deref()).is_none() {
             environment.reject_empty(STATIC_KEY)?;
         }
         let current = static_key(environment, STATIC_KEY);
@@ -127,7 +127,7 @@ impl KmsSettings {
                 .map(|old| old.key)
                 .collect(),
             vault: VaultSource {
-                added,
+                config,
                 origins,
                 environment,
             }
@@ -194,7 +194,7 @@ fn reject_unknown_variables(environment: &Environment) -> Result<(), ConfigError
 
 /// The settings of Vault as they were given.
 struct VaultSource<'a> {
-    added: &'a AddedSettings,
+    config: &'a Config,
     origins: &'a Origins,
     environment: &'a Environment,
 }
@@ -206,8 +206,8 @@ fn given(value: Option<&str>) -> Option<&str> {
 
 impl VaultSource<'_> {
     fn settings(&self) -> Result<Option<VaultSettings>, ConfigError> {
-        let added = self.added;
-        let Some(address) = given(added.vault_addr.as_deref()) else {
+        let config = self.config;
+        let Some(address) = given(config.vault_addr.as_deref()) else {
             return match self.first_given() {
                 Some(key) => {
                     Err(self.invalid(key, format!("set {} too", self.beside(key, VAULT_ADDR))))
@@ -215,18 +215,19 @@ impl VaultSource<'_> {
                 None => Ok(None),
             };
         };
-        let name = self.vault_path("vault-key", &added.vault_key)?;
+        let name = self.vault_path("vault-key", &config.vault_key)?;
         if name.as_ref().is_some_and(|name| name.contains('/')) {
             let mount = self.beside("vault-key", "vault-mount");
             return Err(self.invalid("vault-key", format!("put the engine's path in {mount}")));
         }
-        let mount = self.vault_path("vault-mount", &added.vault_mount)?;
-        let ca_cert = self.file(VAULT_CACERT, &added.vault_cacert)?;
+        let mount = self.vault_path("vault-mount", &config.vault_mount)?;
+        let ca_cert = self.file(VAULT_CACERT, &config.vault_cacert)?;
         Ok(Some(VaultSettings {
             address: address.to_owned(),
             address_origin: self.origin(VAULT_ADDR),
+            allow_plaintext: config.vault_allow_plaintext,
             ca_cert: ca_cert.map(|path| (path, self.origin(VAULT_CACERT))),
-            namespace: self.vault_path("vault-namespace", &added.vault_namespace)?,
+            namespace: self.vault_path("vault-namespace", &config.vault_namespace)?,
             key: TransitKey {
                 mount: mount.unwrap_or_else(|| "transit".to_owned()),
                 name: name.unwrap_or_else(|| "minikv".to_owned()),
@@ -237,32 +238,32 @@ impl VaultSource<'_> {
 
     /// A setting of Vault that has a value.
     fn first_given(&self) -> Option<&'static str> {
-        let values = SettingValues::new(&Config::default(), self.added);
+        let values = SettingValues::new(self.config);
         let keys = self.origins.keys().copied();
         keys.filter(|key| key.starts_with(VAULT_KEY_PREFIX))
             .find(|key| given(values.get(key).and_then(toml::Value::as_str)).is_some())
     }
 
     fn auth(&self) -> Result<VaultAuth, ConfigError> {
-        let added = self.added;
-        let mount = self.vault_path("vault-auth-mount", &added.vault_auth_mount)?;
+        let config = self.config;
+        let mount = self.vault_path("vault-auth-mount", &config.vault_auth_mount)?;
         match (
-            self.credential("vault-token", &added.vault_token, &added.vault_token_file)?,
+            self.credential("vault-token", &config.vault_token, &config.vault_token_file)?,
             self.credential(
                 "vault-role-id",
-                &added.vault_role_id,
-                &added.vault_role_id_file,
+                &config.vault_role_id,
+                &config.vault_role_id_file,
             )?,
             self.credential(
                 "vault-secret-id",
-                &added.vault_secret_id,
-                &added.vault_secret_id_file,
+                &config.vault_secret_id,
+                &config.vault_secret_id_file,
             )?,
-            given(added.vault_kubernetes_role.as_deref()),
+            given(config.vault_kubernetes_role.as_deref()),
             self.credential(
                 "vault-kubernetes-token",
-                &added.vault_kubernetes_token,
-                &added.vault_kubernetes_token_file,
+                &config.vault_kubernetes_token,
+                &config.vault_kubernetes_token_file,
             )?,
         ) {
             (Some(token), None, None, None, None) => Ok(VaultAuth::Token(token)),
@@ -444,7 +445,7 @@ mod tests {
         let is_on = |text, variables: &[(&str, &str)]| {
             server_settings(text, variables, &[])
                 .unwrap()
-                .added
+                .config
                 .auto_encryption
         };
         let minio = |value| ("MINIO_KMS_AUTO_ENCRYPTION", value);

@@ -5,7 +5,7 @@
 //! user did not set them, so they are neither settings nor mistakes.
 
 /// Whether only Kubernetes would set this variable.
-pub fn is_injected(name: &str, value: &str) -> bool {
+pub(crate) fn is_injected(name: &str, value: &str) -> bool {
     let is_url = ["tcp://", "udp://", "sctp://"]
         .iter()
         .any(|scheme| value.starts_with(scheme));

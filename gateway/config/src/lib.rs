@@ -7,12 +7,11 @@
 //! * an unknown name is an error that suggests the closest known one;
 //! * a `Config` returned by `load` is safe to start: `check` has rejected unsafe settings.
 //!
-//! The structs here are part of the released API, so a new setting is a row in `added`. Failing tests
+//! A new setting is a field of one of the structs here. Failing tests then
 //! explain how to regenerate `config.example.toml` and `docs/reference/configuration.md`.
 //!
 //! Elsewhere: value types (`value`), the precedence of sources (`sources`), validation (`check`).
 
-pub mod added;
 pub mod check;
 pub mod client_snippets;
 pub mod documented;
@@ -26,9 +25,7 @@ pub mod kms;
 pub mod kubernetes;
 mod loaded;
 pub mod minio;
-pub mod network;
 pub mod provider;
-pub mod release_0_4;
 pub mod role;
 pub mod settings;
 pub mod size;
@@ -51,8 +48,7 @@ use std::time::Duration;
 use documented::documented;
 pub use environment::{Environment, SettingOrigin};
 pub use error::ConfigError;
-pub use loaded::{LoadedConfig, ServerSettings};
-pub use network::IpNetwork;
+pub use loaded::ServerSettings;
 use serde::{Deserialize, Serialize};
 pub use sources::load;
 pub use telemetry::Telemetry;
@@ -236,6 +232,60 @@ documented! {
         ///
         /// A user cannot access another user's resources. Usage is tracked per tenant; by default, each user has a separate tenant.
         pub users: Vec<User>,
+        /// Allows a weak root secret on an address that other machines can reach, with a warning at every start.
+        ///
+        /// Anyone who can reach the server can guess such a secret.
+        pub allow_weak_root_secret: bool,
+        /// Encrypts new objects and values with SSE-KMS and the default key, unless the request or the bucket chooses otherwise.
+        ///
+        /// It applies to a whole cluster while any node has it.
+        pub auto_encryption: bool,
+        /// Drops leading slashes from the keys of S3 requests, as MinIO does, so that /a/b and a/b are the same object.
+        ///
+        /// It applies to a whole cluster while any node has it. S3 clients then cannot address stored keys that begin with a slash.
+        pub strip_leading_slashes: bool,
+        /// Keeps all data in memory, for tests. Nothing is written to disk, and the data is lost when the server stops.
+        ///
+        /// Generated root credentials are printed at startup. See docs/guides/testing.md.
+        pub temporary: bool,
+        /// Serves a restored directory for a rehearsal: nothing expires, and no events, replicas or traces are sent.
+        ///
+        /// Only a single node can be a trial. See docs/operations/backup.md.
+        pub trial: bool,
+        /// URL of the Vault or OpenBao server whose transit engine protects the key ring, such as https://vault.example.org:8200.
+        ///
+        /// Proxies and redirects are not used. See docs/operations/key-management.md.
+        pub vault_addr: Option<String>,
+        /// Allows an http:// vault-addr on another machine. Master keys and Vault's token then cross the network in plain text.
+        pub vault_allow_plaintext: bool,
+        /// PEM file to trust for Vault instead of the system's CAs.
+        pub vault_cacert: Option<String>,
+        /// Vault namespace, if any.
+        pub vault_namespace: Option<String>,
+        /// Path of the transit engine. If unset, it is transit.
+        pub vault_mount: Option<String>,
+        /// Name of the transit key. If unset, it is minikv.
+        pub vault_key: Option<String>,
+        /// Path of the login method. If unset, it is approle or kubernetes.
+        pub vault_auth_mount: Option<String>,
+        /// Token for logging in to Vault.
+        pub vault_token: Option<Secret>,
+        /// File that holds vault-token. It is read at each login.
+        pub vault_token_file: Option<String>,
+        /// Role ID for logging in to Vault with AppRole.
+        pub vault_role_id: Option<Secret>,
+        /// File that holds vault-role-id. It is read at each login.
+        pub vault_role_id_file: Option<String>,
+        /// Secret ID for logging in to Vault with AppRole.
+        pub vault_secret_id: Option<Secret>,
+        /// File that holds vault-secret-id. It is read at each login.
+        pub vault_secret_id_file: Option<String>,
+        /// Role for logging in to Vault with a Kubernetes service account.
+        pub vault_kubernetes_role: Option<String>,
+        /// Service account token for vault-kubernetes-role. If unset, the pod's own token is used.
+        pub vault_kubernetes_token: Option<Secret>,
+        /// File that holds vault-kubernetes-token. It is read at each login.
+        pub vault_kubernetes_token_file: Option<String>,
         /// Limits and timeouts for clients.
         pub limits: Limits,
         /// Storage sizes and intervals.
@@ -272,6 +322,10 @@ documented! {
         pub stalled_download_seconds: u64,
         /// Time allowed for in-flight requests to finish during shutdown.
         pub drain_seconds: u64,
+        /// Memory budget, from which the limits on connections, requests, buffers and caches are derived. 0 means the cgroup's limit, or else the RAM.
+        ///
+        /// Below 2 GiB, the defaults of requests-in-flight, overlay-mib and block-cache-mib shrink in proportion.
+        pub memory_mib: u32,
     }
 }
 
@@ -372,6 +426,27 @@ impl Default for Config {
             log: "info".to_owned(),
             log_format: LogFormat::default(),
             users: Vec::new(),
+            allow_weak_root_secret: false,
+            auto_encryption: false,
+            strip_leading_slashes: false,
+            temporary: false,
+            trial: false,
+            vault_addr: None,
+            vault_allow_plaintext: false,
+            vault_cacert: None,
+            vault_namespace: None,
+            vault_mount: None,
+            vault_key: None,
+            vault_auth_mount: None,
+            vault_token: None,
+            vault_token_file: None,
+            vault_role_id: None,
+            vault_role_id_file: None,
+            vault_secret_id: None,
+            vault_secret_id_file: None,
+            vault_kubernetes_role: None,
+            vault_kubernetes_token: None,
+            vault_kubernetes_token_file: None,
             limits: Limits::default(),
             store: StoreConfig::default(),
         }
@@ -391,11 +466,31 @@ impl Default for Limits {
             slowest_upload_bytes_per_second: 64,
             stalled_download_seconds: 60,
             drain_seconds: 10,
+            memory_mib: 0,
         }
     }
 }
 
 impl Config {
+    /// The keys of the settings that differ from those of `other`, except for `users`.
+    pub fn differences(&self, other: &Config) -> Vec<&'static str> {
+        let sections = [
+            ("", self.changed_fields(other)),
+            ("limits.", self.limits.changed_fields(&other.limits)),
+            ("store.", self.store.changed_fields(&other.store)),
+        ];
+        let is_changed = |path: &str| {
+            sections.iter().any(|(prefix, fields)| {
+                let field = path.strip_prefix(prefix).map(|key| key.replace('-', "_"));
+                field.is_some_and(|field| fields.contains(&field.as_str()))
+            })
+        };
+        let paths = settings::settings().iter().map(|setting| setting.path);
+        paths
+            .filter(|path| *path != "users" && is_changed(path))
+            .collect()
+    }
+
     /// Whether both ports use HTTPS.
     pub fn speaks_tls(&self) -> bool {
         self.tls == TlsMode::Auto || self.tls_cert.is_some()

@@ -1,9 +1,7 @@
 //! The result of reading a server's settings.
 
 use std::collections::BTreeMap;
-use std::ops::{Deref, DerefMut};
 
-use super::added::AddedSettings;
 use super::drives::DriveSettings;
 use super::kms::KmsSettings;
 use super::provider::ProviderDefinition;
@@ -12,31 +10,10 @@ use super::{Config, SettingOrigin, Telemetry};
 /// Everything that a server starts with.
 #[derive(Clone, Debug)]
 pub struct ServerSettings {
-    /// The part that the public API has. Its `origins` cover all settings.
-    pub loaded: LoadedConfig,
-    pub added: AddedSettings,
-    pub kms: KmsSettings,
-}
-
-impl Deref for ServerSettings {
-    type Target = LoadedConfig;
-
-    fn deref(&self) -> &LoadedConfig {
-        &self.loaded
-    }
-}
-
-impl DerefMut for ServerSettings {
-    fn deref_mut(&mut self) -> &mut LoadedConfig {
-        &mut self.loaded
-    }
-}
-
-#[derive(Clone, Debug)]
-pub struct LoadedConfig {
     pub config: Config,
     pub telemetry: Telemetry,
     pub drives: DriveSettings,
+    pub kms: KmsSettings,
     /// The identity providers that MinIO's variables define.
     pub providers: Vec<ProviderDefinition>,
     /// The origin of every setting that does not use its default.
@@ -45,7 +22,7 @@ pub struct LoadedConfig {
     pub warnings: Vec<String>,
 }
 
-impl LoadedConfig {
+impl ServerSettings {
     pub fn origin(&self, path: &str) -> SettingOrigin {
         self.origins
             .get(path)

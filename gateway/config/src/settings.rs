@@ -2,7 +2,6 @@
 
 use std::sync::OnceLock;
 
-use super::added::AddedSettings;
 use super::documented::Field;
 use super::values::SettingValues;
 use super::{Config, Limits, SettingOrigin, StoreConfig, minio};
@@ -50,7 +49,7 @@ impl Setting {
     }
 
     /// The variable and its aliases. The first one that is set wins.
-    pub fn own_variables(&self) -> Vec<String> {
+    pub(crate) fn own_variables(&self) -> Vec<String> {
         let aliases = ALIASES.iter().filter(|(path, _)| *path == self.path);
         std::iter::once(self.variable())
             .chain(aliases.map(|(_, name)| (*name).to_owned()))
@@ -97,7 +96,7 @@ pub fn settings() -> &'static [Setting] {
     ALL.get_or_init(|| {
         let defaults = SettingValues::default();
         let mut all = Vec::new();
-        for field in Config::FIELDS.iter().chain(AddedSettings::FIELDS) {
+        for field in Config::FIELDS {
             let name = kebab(field.name);
             match SECTIONS.iter().find(|(section, _)| *section == name) {
                 Some((section, fields)) => all.extend(fields.iter().map(|field| {

@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
 
-use super::added::AddedSettings;
 use super::drives;
 use super::environment::{Environment, SettingOrigin};
 use super::error::ConfigError;
@@ -27,8 +26,8 @@ use super::size::{parse_rate, parse_size};
 use super::telemetry;
 use super::values::SettingValues;
 use super::{
-    Config, LoadedConfig, ServerRole, ServerSettings, check, empty, home, kubernetes, minio, role,
-    temporary, text_file, users,
+    Config, ServerRole, ServerSettings, check, empty, home, kubernetes, minio, role, temporary,
+    text_file, users,
 };
 use minikv_model::object::span;
 use minikv_model::object::text::Syntax;
@@ -115,7 +114,7 @@ pub fn load(
     }
     layers.extend(stronger);
 
-    let (mut config, added, mut origins) = merge(layers)?;
+    let (mut config, mut origins) = merge(layers)?;
     for (setting, path) in [
         ("data-dir", Some(&mut config.data_dir)),
         ("apply", config.apply.as_mut()),
@@ -130,7 +129,7 @@ pub fn load(
     let mut drives =
         minio::drives::apply(&given.directories, environment, &mut config, &mut origins)?;
     empty::reject(given, environment, &origins)?;
-    if added.temporary {
+    if config.temporary {
         temporary::apply(&mut config, &origins)?;
     }
     drives.accept_data_loss =
@@ -145,29 +144,29 @@ pub fn load(
     if !drives.hold_data_dir {
         drives::check_apart(&config.data_dir, &drives.paths)?;
     }
-    check::startable_with(&config, added.allow_weak_root_secret)?;
+    check::startable(&config)?;
     warnings.extend(role::check(&config, &origins)?);
     let origin = origins
         .get("otlp-endpoint")
         .unwrap_or(&SettingOrigin::Default);
     let endpoint = config.otlp_endpoint.as_deref();
     let telemetry = telemetry::read(endpoint, origin, environment, &mut warnings)?;
-    let kms = KmsSettings::read(&added, &origins, environment, config.keyring.as_deref())?;
+    let kms = KmsSettings::read(&config, &origins, environment, config.keyring.as_deref())?;
     warnings.extend(minio::notify::read(environment, &config).warnings);
     let providers = if ours.in_file.contains("users") {
         Vec::new()
     } else {
         minio::identity::providers(environment, given.certs_dir.as_deref())?
     };
-    let loaded = LoadedConfig {
+    Ok(ServerSettings {
         providers,
         config,
         telemetry,
         drives,
         origins,
         warnings,
-    };
-    Ok(ServerSettings { loaded, added, kms })
+        kms,
+    })
 }
 
 /// Reads only the settings of the KMS, for a command that changes the key ring of a server.
@@ -181,11 +180,11 @@ pub fn kms_settings(
     let mut layers = from_named_file(config_file, environment, &mut Vec::new())?;
     layers.retain(|(setting, ..)| is_of_vault(setting));
     layers.extend(from_variables(environment, is_of_vault)?);
-    let (_, added, origins) = merge(layers)?;
-    if added.vault_addr.is_none() {
+    let (config, origins) = merge(layers)?;
+    if config.vault_addr.is_none() {
         environment.reject_empty("MINIKV_VAULT_ADDR")?;
     }
-    KmsSettings::read(&added, &origins, environment, keyring)
+    KmsSettings::read(&config, &origins, environment, keyring)
 }
 
 /// The path that a config file gives for `key`, if any.
@@ -205,7 +204,7 @@ pub fn path_in_file(
 }
 
 /// The last layer wins. An invalid value in an earlier one is still reported.
-fn merge(layers: Layer) -> Result<(Config, AddedSettings, Origins), ConfigError> {
+fn merge(layers: Layer) -> Result<(Config, Origins), ConfigError> {
     let mut values = SettingValues::default();
     let mut origins = Origins::new();
     for (setting, value, origin) in layers {
@@ -213,13 +212,13 @@ fn merge(layers: Layer) -> Result<(Config, AddedSettings, Origins), ConfigError>
         values.set(setting.path, value);
         origins.insert(setting.path, origin);
     }
-    let (config, added) = values.parse().map_err(|cause| ConfigError::BadValue {
+    let config = values.parse().map_err(|cause| ConfigError::BadValue {
         key: "config".to_owned(),
         value: "as given".to_owned(),
         origin: SettingOrigin::Default,
         what: cause.to_string(),
     })?;
-    Ok((config, added, origins))
+    Ok((config, origins))
 }
 
 /// Reads a boolean variable that is not a setting. An error calls it `key`.

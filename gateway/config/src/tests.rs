@@ -17,8 +17,8 @@ fn loaded(
     text: &str,
     environment: &[(&str, &str)],
     flags: &[(&'static str, &str)],
-) -> Result<LoadedConfig, ConfigError> {
-    Ok(server_settings(text, environment, flags)?.loaded)
+) -> Result<ServerSettings, ConfigError> {
+    server_settings(text, environment, flags)
 }
 
 pub(crate) fn server_settings(
@@ -152,7 +152,7 @@ fn config_file_is_read_regardless_of_the_editor() {
         load(&given, &Environment::default())
     };
     for bytes in saved {
-        let config = from(&bytes).unwrap().loaded.config;
+        let config = from(&bytes).unwrap().config;
         assert_eq!(config.s3_addr.0.port(), 9100);
         assert_eq!(config.domains, ["s3.example"]);
         assert_eq!(config.limits.connections, 2000);
@@ -171,7 +171,6 @@ fn config_file_is_read_regardless_of_the_editor() {
     ];
     let config = load(&ConfigArguments::default(), &Environment::of(&variables))
         .unwrap()
-        .loaded
         .config;
     assert_eq!(
         config.root_secret_key.unwrap().expose(),
@@ -219,7 +218,6 @@ fn credentials_come_from_variables_files_and_aliases() {
     let secret = |environment: &[(&str, &str)]| {
         loaded(environment)
             .unwrap()
-            .loaded
             .config
             .root_secret_key
             .unwrap()
@@ -539,7 +537,7 @@ fn sizes_durations_and_rates_may_have_units() {
     ];
     let settings = server_settings(file, &variables, &flags).unwrap();
     let config = &settings.config;
-    assert_eq!(settings.added.memory_mib, 512);
+    assert_eq!(settings.config.limits.memory_mib, 512);
     assert_eq!(config.store.overlay_mib, 953);
     assert_eq!(config.store.block_cache_mib, 32);
     assert_eq!(config.limits.drain_seconds, 1_800);

@@ -74,7 +74,7 @@ impl User {
 
 /// Rejects non-string values in a file's `[[users]]`, because the TOML parser's own error would
 /// show a secret.
-pub fn are_text(file: &Table) -> Result<(), ConfigError> {
+pub(crate) fn are_text(file: &Table) -> Result<(), ConfigError> {
     let users = file.get("users").and_then(Value::as_array);
     for (number, user) in (1..).zip(users.into_iter().flatten()) {
         let fields = user.as_table().into_iter().flatten();

@@ -4,56 +4,41 @@ use serde::Deserialize;
 use toml::{Table, Value};
 
 use super::Config;
-use super::added::AddedSettings;
 
-pub struct SettingValues {
-    /// Nested, like the config file.
-    config: Table,
-    /// By whole key.
-    added: Table,
-}
+/// Nested, like the config file.
+pub struct SettingValues(Table);
 
 impl Default for SettingValues {
     fn default() -> SettingValues {
-        SettingValues::new(&Config::default(), &AddedSettings::default())
+        SettingValues::new(&Config::default())
     }
 }
 
 impl SettingValues {
     /// Secrets are redacted.
-    pub fn new(config: &Config, added: &AddedSettings) -> SettingValues {
-        SettingValues {
-            config: Table::try_from(config).unwrap_or_default(),
-            added: Table::try_from(added).unwrap_or_default(),
-        }
+    pub fn new(config: &Config) -> SettingValues {
+        SettingValues(Table::try_from(config).unwrap_or_default())
     }
 
     /// `None` if the setting is unset.
     pub fn get(&self, path: &str) -> Option<&Value> {
-        self.added.get(path).or_else(|| match path.split_once('.') {
-            Some((section, key)) => self.config.get(section)?.get(key),
-            None => self.config.get(path),
-        })
+        match path.split_once('.') {
+            Some((section, key)) => self.0.get(section)?.get(key),
+            None => self.0.get(path),
+        }
     }
 
     pub(super) fn set(&mut self, path: &str, value: Value) {
         let (table, key) = match path.split_once('.') {
-            _ if AddedSettings::has(path) => (Some(&mut self.added), path),
-            Some((section, key)) => (
-                self.config.get_mut(section).and_then(Value::as_table_mut),
-                key,
-            ),
-            None => (Some(&mut self.config), path),
+            Some((section, key)) => (self.0.get_mut(section).and_then(Value::as_table_mut), key),
+            None => (Some(&mut self.0), path),
         };
         if let Some(table) = table {
             table.insert(key.to_owned(), value);
         }
     }
 
-    pub(super) fn parse(self) -> Result<(Config, AddedSettings), toml::de::Error> {
-        Ok((
-            Config::deserialize(self.config)?,
-            AddedSettings::deserialize(self.added)?,
-        ))
+    pub(super) fn parse(self) -> Result<Config, toml::de::Error> {
+        Config::deserialize(self.0)
     }
 }

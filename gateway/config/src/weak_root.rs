@@ -21,7 +21,7 @@ pub fn check(
 ) -> Result<Option<String>, ConfigError> {
     match check::root_credentials(&settings.config, access_key, secret_key) {
         Err(ConfigError::WeakCredentials { setting, addr, .. })
-            if settings.added.allow_weak_root_secret =>
+            if settings.config.allow_weak_root_secret =>
         {
             let name = spelled_as(KEY, &settings.origin(KEY));
             Ok(Some(format!(

@@ -1,43 +1,29 @@
-// Detects the character encoding of text, and converts header values to and from text.
+// Decodes the text of objects, and converts header values to and from text.
 
 /**
- * Recognizes a byte order mark, or the zero bytes of UTF-16 text that is mostly Latin.
+ * A byte order mark takes precedence over the declared charset, and the default is UTF-8. Invalid bytes become U+FFFD.
  *
- * @param {Uint8Array} data
+ * @param {Uint8Array<ArrayBuffer>} data
+ * @param {string} contentType
+ * @param {boolean} isTruncated whether the data may end in the middle of a character
+ * @returns {Promise<string>}
  */
-function sniff(data) {
-  if (data[0] === 0xef && data[1] === 0xbb && data[2] === 0xbf) return "utf-8";
-  if (data[0] === 0xff && data[1] === 0xfe) return "utf-16le";
-  if (data[0] === 0xfe && data[1] === 0xff) return "utf-16be";
-  const sample = data.subarray(0, 1024);
-  const [even, odd] = [0, 1].map((parity) => sample.filter((byte, at) => byte === 0 && at % 2 === parity).length);
-  if (Math.abs(even - odd) <= sample.length / 8) return undefined;
-  return odd > even ? "utf-16le" : "utf-16be";
+export function decodeText(data, contentType, isTruncated) {
+  return new Promise((resolve, reject) => {
+    const reader = new FileReader();
+    reader.onload = () => resolve(isTruncated ? String(reader.result).replace(/\ufffd{1,3}$/, "") : String(reader.result));
+    reader.onerror = () => reject(reader.error);
+    reader.readAsText(new Blob([data]), /charset="?([\w-]+)/i.exec(contentType)?.[1]);
+  });
 }
 
-/**
- * Tries the detected encoding, the declared one and UTF-8. Windows-1252 is the last resort, because any bytes are valid in it.
- *
- * @param {Uint8Array} data
- * @param {string} [contentType]
- * @param {boolean} [isTruncated] whether the data may end in the middle of a character
- */
-export function decodeText(data, contentType = "", isTruncated = false) {
-  const detected = sniff(data);
-  if (detected) return new TextDecoder(detected).decode(data, { stream: isTruncated });
-  for (const encoding of [/charset="?([\w-]+)/i.exec(contentType)?.[1], "utf-8"]) {
-    try {
-      return new TextDecoder(encoding, { fatal: true }).decode(data, { stream: isTruncated });
-    } catch {
-      // The encoding is unknown or does not fit the data. Try the next one.
-    }
-  }
-  return new TextDecoder("windows-1252").decode(data);
-}
-
-/** Browsers represent a header as one character per byte. @param {string} header */
+/** Browsers represent a header as one character per byte. As on the server, a value that is not UTF-8 is Latin-1. @param {string} header */
 export function headerToText(header) {
-  return decodeText(Uint8Array.from(header, (character) => character.charCodeAt(0)));
+  try {
+    return new TextDecoder("utf-8", { fatal: true }).decode(Uint8Array.from(header, (character) => character.charCodeAt(0)));
+  } catch {
+    return header;
+  }
 }
 
 /** @param {string} text */

@@ -6,6 +6,7 @@ import { readStart, sign, versionQuery } from "../lib/s3.js";
 import { useLoad } from "../lib/ui.js";
 import { decodeText } from "./encoding.js";
 
+const OTHER_ENCODING = "Some bytes are not text in this encoding. If the object is not in UTF-8, name its charset in Content-Type, such as text/plain; charset=windows-1252.";
 const TEXT_BYTES = 64 << 10;
 
 /** Overrides the stored content type, so that a web page named "x.pdf" is not rendered in the frame. */
@@ -52,7 +53,8 @@ export function Preview({ bucket, name, version, head, fallback = null }) {
   const failed = () => setBroken(true);
   if (kind === "image") return html`<div class="preview"><img src=${data} alt="" onError=${failed} /></div>`;
   if (kind === "video" || kind === "audio") return html`<div class="preview"><${Player} kind=${kind} url=${data} renew=${reload} failed=${failed} /></div>`;
-  return html`<pre class="preview" tabindex="0">${data}</pre>${size > TEXT_BYTES && html`<p class="soft">Showing the first ${bytes(TEXT_BYTES)}.</p>`}`;
+  const isUnreadable = data.includes("\ufffd") || data.includes("\0");
+  return html`<pre class="preview" tabindex="0">${data}</pre>${isUnreadable && html`<p class="soft">${OTHER_ENCODING}</p>`}${size > TEXT_BYTES && html`<p class="soft">Showing the first ${bytes(TEXT_BYTES)}.</p>`}`;
 }
 
 /**

@@ -70,7 +70,7 @@ impl Upload {
     }
 
     /// Like `collect`, but the body can be read again afterward.
-    pub async fn take_whole(&self, most: usize) -> Result<Option<Bytes>, PayloadError> {
+    pub(crate) async fn take_whole(&self, most: usize) -> Result<Option<Bytes>, PayloadError> {
         let whole = self.collect(most).await?;
         if let Some(whole) = &whole {
             let body = Body::from(whole.clone());

@@ -1,6 +1,6 @@
 //! Reads the token of a console session from a request: half from a cookie, half from a header.
 //!
-//! Elsewhere: why it is split, and signing in and out (`minikv_admin::http::console::session`).
+//! Elsewhere: why it is split, and signing in and out (`minikv_admin::console::session`).
 
 use axum::http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN};
 use axum::http::request::Parts;

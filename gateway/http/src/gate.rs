@@ -3,7 +3,7 @@
 //! Always true: a token (`auth::bearer`) is accepted only over TLS or from this machine, because it
 //! could otherwise be intercepted.
 //!
-//! Elsewhere: what a caller may do (`minikv_admin::http::access`).
+//! Elsewhere: what a caller may do (`minikv_admin::access`).
 
 use std::sync::Arc;
 
@@ -60,7 +60,6 @@ impl Gate {
     }
 
     /// Identifies the caller of an admin request by its signature, token or console session.
-    #[doc(hidden)]
     pub async fn authenticate(
         &self,
         parts: &Parts,
@@ -95,13 +94,11 @@ impl Gate {
     }
 
     /// Whether the request has a valid metrics token.
-    #[doc(hidden)]
     pub fn has_metrics_token(&self, headers: &HeaderMap) -> bool {
         self.tokens.admit(headers, now())
     }
 
     /// Returns the current state of an authenticated principal, unless a suspension forbids it to read.
-    #[doc(hidden)]
     pub async fn confirm(&self, who: &Arc<Principal>) -> Result<Arc<Principal>, AccessError> {
         self.confirm_for(who, AccessKind::Read).await
     }
@@ -127,7 +124,6 @@ impl Gate {
         }
     }
 
-    #[doc(hidden)]
     pub fn caller(
         &self,
         parts: &Parts,
@@ -209,7 +205,6 @@ impl Gate {
         connection::is_private(peer.map(|peer| peer.0.ip()), self.tls, &parts.headers)
     }
 
-    #[doc(hidden)]
     pub async fn check_token(
         &self,
         parts: &Parts,

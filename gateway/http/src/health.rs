@@ -37,10 +37,9 @@ pub struct Probes {
     stopping: Arc<AtomicBool>,
     rollout_waits_for: Arc<Mutex<Option<&'static str>>>,
     /// The number of `initial-nodes`.
-    #[doc(hidden)]
     pub initial_nodes: usize,
-    /// Why the data directory or a drive is in danger where it is.
-    pub location_warning: Option<String>,
+    /// Why the data directory or a drive is in danger where it is, by the name of the check.
+    pub location_warnings: Vec<(&'static str, String)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -68,7 +67,7 @@ impl Probes {
             stopping: Arc::default(),
             rollout_waits_for: Arc::default(),
             initial_nodes: 0,
-            location_warning: None,
+            location_warnings: Vec::new(),
         }
     }
 
@@ -82,7 +81,6 @@ impl Probes {
     }
 
     /// Sets why `/readyz?rollout` fails although the node serves requests. `None`: it does not.
-    #[doc(hidden)]
     pub fn hold_rollout(&self, why: Option<&'static str>) {
         *self.rollout_waits_for.lock() = why;
     }
@@ -112,9 +110,9 @@ impl Probes {
             .chain(clock)
             .chain(trial)
             .chain(
-                self.location_warning
-                    .clone()
-                    .map(|why| ("location", Err(why))),
+                self.location_warnings
+                    .iter()
+                    .map(|(name, why)| (*name, Err(why.clone()))),
             )
             .map(|(name, result)| check(name, result))
             .collect()
@@ -147,7 +145,7 @@ fn check(name: &str, result: Result<(), String>) -> Check {
     Check {
         name: name.to_owned(),
         ok: result.is_ok(),
-        vital: !matches!(name, "room" | "clock" | "trial" | "location"),
+        vital: !matches!(name, "room" | "clock" | "trial" | "location" | "volatile"),
         why: result.err(),
     }
 }

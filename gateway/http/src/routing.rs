@@ -3,8 +3,6 @@
 //! axum's code is generic, so it is compiled in the crate that builds a route or a layer. These are
 //! built here because `minikv-admin`, which has the route table, is not optimized.
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
@@ -16,10 +14,10 @@ use crate::state::HttpState;
 
 /// A handler whose route is built in this crate. Declare it as a `static`, because a `const` is
 /// compiled where it is used.
-pub struct OptimizedHandler(pub(crate) fn(MethodFilter) -> MethodRouter<Arc<HttpState>>);
+pub struct OptimizedHandler(pub(crate) fn(MethodFilter) -> MethodRouter<HttpState>);
 
 impl OptimizedHandler {
-    pub fn route(&self, method: MethodFilter) -> MethodRouter<Arc<HttpState>> {
+    pub fn route(&self, method: MethodFilter) -> MethodRouter<HttpState> {
         self.0(method)
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use minikv_base::erased::Erased;
 use minikv_model::object::origin::Address;
 use minikv_service::ops::OpContext;
 use minikv_service::tenancy::audit::Audit;
@@ -16,7 +17,10 @@ use crate::gate::Gate;
 use crate::health::Probes;
 use crate::metrics::Metrics;
 
-pub struct HttpState {
+/// What the handlers of the HTTP port share.
+pub type HttpState = Erased<HttpServices>;
+
+pub struct HttpServices {
     pub probes: Probes,
     pub metrics: Arc<Metrics>,
     /// Returns the number of S3 requests in progress.

@@ -44,7 +44,7 @@ pub struct ClientBody<B: Body = Incoming> {
     /// Time spent waiting in this window before `waiting_since`.
     waited: Duration,
     timer: Option<Pin<Box<Sleep>>>,
-    place: Option<AdmissionSlot>,
+    slot: Option<AdmissionSlot>,
     lent: bool,
     pacer: Pacer,
     received: Arc<AtomicU64>,
@@ -62,7 +62,7 @@ impl<B: Body> ClientBody<B> {
             waiting_since: None,
             waited: Duration::ZERO,
             timer: None,
-            place: None,
+            slot: None,
             lent: false,
             pacer: Pacer::default(),
             received: Arc::default(),
@@ -77,14 +77,14 @@ impl<B: Body> ClientBody<B> {
     }
 
     /// Sets the request's slot, which is lent while the client is slow.
-    pub fn set_place(&mut self, place: AdmissionSlot) {
-        self.place = Some(place);
+    pub(crate) fn set_slot(&mut self, slot: AdmissionSlot) {
+        self.slot = Some(slot);
     }
 
     /// Lends the slot, and returns whether the client is too slow.
     fn check_rate(&mut self, since: Instant) -> bool {
-        if let (Some(place), false) = (&self.place, self.lent) {
-            place.lend();
+        if let (Some(slot), false) = (&self.slot, self.lent) {
+            slot.lend();
             self.lent = true;
         }
         self.waited + since.elapsed() >= RATE_WINDOW
@@ -93,7 +93,7 @@ impl<B: Body> ClientBody<B> {
     /// Time until the next `check_rate`.
     fn next_check(&self, since: Instant) -> Duration {
         let left = RATE_WINDOW.saturating_sub(self.waited + since.elapsed());
-        match self.place.is_some() && !self.lent {
+        match self.slot.is_some() && !self.lent {
             true => left.min(LEND_DELAY),
             false => left,
         }
@@ -135,7 +135,7 @@ where
                 other => return Poll::Ready(other),
             };
             let len = frame.data_ref().map_or(0, Bytes::len);
-            let limit = this.place.as_ref().and_then(|slot| slot.upload_limit(len));
+            let limit = this.slot.as_ref().and_then(|slot| slot.upload_limit(len));
             if let Some(frame) = this.pacer.hold(frame, limit) {
                 return Poll::Ready(Some(Ok(frame)));
             }
@@ -162,9 +162,9 @@ where
         let poll = Pin::new(&mut self.inner).poll_frame(cx);
         if poll.is_ready()
             && std::mem::take(&mut self.lent)
-            && let Some(place) = &self.place
+            && let Some(slot) = &self.slot
         {
-            place.resume();
+            slot.resume();
         }
         match poll {
             Poll::Ready(Some(Ok(frame))) => {
@@ -285,7 +285,7 @@ mod tests {
         let min_rate = Limits::default().slowest_upload_bytes_per_second;
         let admission = RequestLimiter::new(1);
         let mut body = ClientBody::new(client, min_rate, Activity::new());
-        body.set_place(admission.enter().await.unwrap());
+        body.set_slot(admission.enter().await.unwrap());
         let (mut came, mut last) = (0, clock::now());
         while came < wanted {
             let look = async {

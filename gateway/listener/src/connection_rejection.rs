@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::timeouts::Activity;
 
 /// The S3 error for a request head that hyper could not parse.
-pub fn to_bad_head(cause: &hyper::Error) -> Vec<u8> {
+pub(crate) fn to_bad_head(cause: &hyper::Error) -> Vec<u8> {
     let (code, message) = if cause.is_parse_too_large() {
         (
             "RequestHeaderSectionTooLarge",

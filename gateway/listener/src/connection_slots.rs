@@ -85,7 +85,7 @@ impl ConnectionSlots {
     }
 
     /// Whether slots are so scarce that idle connections should be closed.
-    pub fn is_dense(&self) -> bool {
+    pub(crate) fn is_dense(&self) -> bool {
         self.port.free.available_permits() < self.port.size.div_ceil(4)
     }
 

@@ -7,13 +7,17 @@
 use std::net::IpAddr;
 
 use http::{HeaderMap, Request};
-use minikv_config::IpNetwork;
 use minikv_model::auth::caller::{ClientAddress, Transport};
+use minikv_model::object::network::IpNetwork;
 use minikv_s3::access_log_format::TlsParameters;
 
 /// `peer`: the address that opened the connection.
 pub fn client(peer: IpAddr, headers: &HeaderMap, proxies: &[IpNetwork]) -> IpAddr {
-    let is_proxy = |address: IpAddr| proxies.iter().any(|network| network.contains(address));
+    let is_proxy = |address: IpAddr| {
+        proxies
+            .iter()
+            .any(|network| network.contains_dual_stack(address))
+    };
     let peer = peer.to_canonical();
     if !is_proxy(peer) {
         return peer;
@@ -57,7 +61,9 @@ pub fn transport(
     secured: Option<TlsParameters>,
 ) -> Option<Transport> {
     let peer = peer.to_canonical();
-    let is_proxy = proxies.iter().any(|network| network.contains(peer));
+    let is_proxy = proxies
+        .iter()
+        .any(|network| network.contains_dual_stack(peer));
     let forwarded_tls = is_proxy.then(|| forwarded_tls(headers)).flatten();
     // The TLS version of a proxy's connection says nothing about the version that the client uses.
     let direct = secured.filter(|_| forwarded_tls.is_none());
@@ -91,7 +97,7 @@ mod tests {
 
     #[test]
     fn only_a_trusted_proxy_reports_the_protocol() {
-        let proxies = ["10.0.0.0/8".parse().unwrap()];
+        let proxies = [IpNetwork::parse("10.0.0.0/8").unwrap()];
         for (peer, header, expected) in [
             ("10.0.0.1", Some("HTTPS"), Some(true)),
             ("10.0.0.1", Some("http"), Some(false)),
@@ -114,7 +120,7 @@ mod tests {
 
     #[test]
     fn tls_version_of_a_proxy_is_not_reported_as_the_clients() {
-        let proxies = ["10.0.0.0/8".parse().unwrap()];
+        let proxies = [IpNetwork::parse("10.0.0.0/8").unwrap()];
         let secured = TlsParameters {
             version: "TLSv1.3",
             cipher: "TLS_AES_128_GCM_SHA256",
@@ -129,7 +135,7 @@ mod tests {
 
     #[test]
     fn only_a_trusted_proxy_reports_the_client_address() {
-        let proxies = ["10.0.0.0/8".parse().unwrap()];
+        let proxies = [IpNetwork::parse("10.0.0.0/8").unwrap()];
         let seen = |peer: &str, lines: &[&str]| {
             let mut headers = HeaderMap::new();
             for line in lines {

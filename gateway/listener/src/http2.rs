@@ -59,7 +59,7 @@ const WINDOW: usize = 1 << 20;
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Whether these first bytes of a connection can only be HTTP/2.
-pub fn is_begun_by(first: &[u8]) -> bool {
+pub(crate) fn is_begun_by(first: &[u8]) -> bool {
     !first.is_empty() && (first.starts_with(PREFACE) || PREFACE.starts_with(first))
 }
 
@@ -111,7 +111,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut next_phase = Phase::Draining;
     // When the client was told to send no more requests.
-    let mut told: Option<Instant> = None;
+    let mut call_record: Option<Instant> = None;
     loop {
         let is_stop = {
             let (stopped, check) = (stop.reached(next_phase), check.tick());
@@ -134,9 +134,9 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin>(
         }
         let is_idle = (activity.expired(head, idle).is_some() && crowd.is_dense())
             || (activity.is_idle_for(IDLE_AFTER) && crowd.is_full());
-        if (is_stop || is_idle) && told.is_none() {
+        if (is_stop || is_idle) && call_record.is_none() {
             connection.as_mut().graceful_shutdown();
-            told = Some(Instant::now());
+            call_record = Some(Instant::now());
         }
         if answers
             .oldest()
@@ -145,7 +145,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin>(
             tracing::debug!(%peer, "closing the connection: the client is not reading a response");
             return;
         }
-        let is_over = told.is_some_and(|since| since.elapsed() >= head);
+        let is_over = call_record.is_some_and(|since| since.elapsed() >= head);
         if is_over && activity.expired(head, head).is_some() {
             return;
         }

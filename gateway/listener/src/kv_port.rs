@@ -10,11 +10,11 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::{Request, Response, StatusCode, Uri, Version};
 use minikv_base::steps;
-use minikv_config::IpNetwork;
 use minikv_http::grpc;
 use minikv_http::kv::call_record::KvCallRecord;
 use minikv_http::kv::{KvErrorResponse, anonymous_port, default_bucket};
 use minikv_http::metrics::Metrics;
+use minikv_model::object::network::IpNetwork;
 use minikv_s3::ApiName;
 use minikv_s3::access_log_format::TlsParameters;
 use minikv_s3::audited::{AuditedCaller, Auditor, ChangedKey, RequestSummary};
@@ -92,7 +92,7 @@ impl KvPort {
                 false => refusal.response(),
             };
         };
-        request.body_mut().set_place(place.clone());
+        request.body_mut().set_slot(place.clone());
         request.extensions_mut().insert(place.clone());
         let asked = RequestSummary::of(&request, secured);
         let uri = request.uri().clone();
@@ -109,12 +109,12 @@ impl KvPort {
                 measure.learn_elsewhere(&response);
                 None
             }
-            Some(told) => {
-                let asked = match &told.caller {
+            Some(call_record) => {
+                let asked = match &call_record.caller {
                     Some(_) => asked,
                     None => asked.as_of_s3(as_in_s3(&uri)),
                 };
-                tell(told, uri, &mut response);
+                add_extensions(call_record, uri, &mut response);
                 measure.learn_elsewhere(&response);
                 self.auditor.ended(asked, &mut response)
             }
@@ -150,18 +150,18 @@ impl Handler for AliasPort {
     }
 }
 
-/// Translates the call's record (`told`) into the response extensions that the S3 port uses.
-fn tell(told: KvCallRecord, uri: Uri, response: &mut Response<Body>) {
+/// Translates the call's record (`call_record`) into the response extensions that the S3 port uses.
+fn add_extensions(call_record: KvCallRecord, uri: Uri, response: &mut Response<Body>) {
     let extensions = response.extensions_mut();
-    extensions.insert(ApiName(told.api));
-    if let Some(code) = told.error {
+    extensions.insert(ApiName(call_record.api));
+    if let Some(code) = call_record.error {
         extensions.insert(ErrorCode(code));
     }
-    let Some(caller) = told.caller else {
+    let Some(caller) = call_record.caller else {
         return;
     };
-    let named = told.name.map(|name| (name.bucket, name.key));
-    let changed = told.each.into_iter().map(|one| ChangedKey {
+    let named = call_record.name.map(|name| (name.bucket, name.key));
+    let changed = call_record.each.into_iter().map(|one| ChangedKey {
         api: one.api,
         bucket: one.name.bucket,
         key: one.name.key,

@@ -18,26 +18,8 @@ const QUIET: &str = "openraft=error,s3s=off,hyper=warn,async_nats=off,lapin=off,
     rustls::msgs::handshake=error";
 
 /// Log targets are module paths in the crate that defines the module, but filters may use the public
-/// paths of `minikv` and `minikv_core`. Each row is a public path and the target that it stands for.
+/// paths of `minikv`. Each row is a public path and the target that it stands for.
 const TARGETS: &[(&str, &str)] = &[
-    ("minikv_core::env", "minikv_base::env"),
-    ("minikv_core::jobs", "minikv_base::jobs"),
-    ("minikv_core::steps", "minikv_base::steps"),
-    ("minikv_core::engine", "minikv_storage::engine"),
-    ("minikv_core::log", "minikv_storage::log"),
-    ("minikv_core::state", "minikv_state"),
-    ("minikv_core::chunk", "minikv_cluster::chunk"),
-    ("minikv_core::directory", "minikv_cluster::directory"),
-    ("minikv_core::group", "minikv_cluster::group"),
-    ("minikv_core::kv", "minikv_cluster::kv"),
-    ("minikv_core::leader", "minikv_cluster::leader"),
-    ("minikv_core::raft", "minikv_cluster::raft"),
-    ("minikv_core::repair", "minikv_cluster::repair"),
-    ("minikv_core::replica", "minikv_cluster::replica"),
-    ("minikv_core::shard", "minikv_cluster::shard"),
-    ("minikv_core::store", "minikv_cluster::store"),
-    ("minikv_core::txn", "minikv_cluster::txn"),
-    ("minikv_core::node", "minikv_node"),
     ("minikv::auth", "minikv_model::auth"),
     ("minikv::config", "minikv_config"),
     ("minikv::object", "minikv_model::object"),
@@ -49,37 +31,11 @@ const TARGETS: &[(&str, &str)] = &[
     ("minikv::trace", "minikv_service::trace"),
     ("minikv::s3", "minikv_s3"),
     ("minikv::grpc", "minikv_http::grpc"),
-    ("minikv::http", "minikv_admin::http"),
+    ("minikv::http", "minikv_admin"),
     ("minikv::serve", "minikv_server"),
     ("minikv::serve", "minikv_listener"),
     ("minikv_server", "minikv_listener"),
     ("minikv::cli", "minikv_cli"),
-    // Renamed modules that log.
-    (
-        "minikv_core::directory::deals",
-        "minikv_cluster::directory::quota_allocate",
-    ),
-    (
-        "minikv_core::node::backup::moment",
-        "minikv_node::backup::point_in_time",
-    ),
-    ("minikv_core::node::footprint", "minikv_node::start_cleanup"),
-    (
-        "minikv::ops::replication::carrier",
-        "minikv_service::ops::replication::worker",
-    ),
-    (
-        "minikv::outbound::lane",
-        "minikv_service::outbound::delivery_queue",
-    ),
-    (
-        "minikv::serve::cluster::desk",
-        "minikv_server::cluster::join_handler",
-    ),
-    (
-        "minikv::serve::cluster::ring",
-        "minikv_server::cluster::keyring_sync",
-    ),
 ];
 
 /// Adds a directive for each target that a public path in `filter` stands for.
@@ -91,9 +47,7 @@ fn with_crate_targets(filter: &str) -> String {
         for (public, target) in TARGETS {
             if let Some(inner) = path.strip_prefix(public) {
                 all += &format!(",{target}{inner}{rest}");
-            } else if ["minikv_core", "minikv_core::", "minikv::"].contains(&path)
-                && public.starts_with(path)
-            {
+            } else if path == "minikv::" && public.starts_with(path) {
                 all += &format!(",{target}{rest}");
             }
         }
@@ -141,13 +95,9 @@ mod tests {
     #[test]
     fn public_module_paths_select_the_targets_of_their_crates() {
         assert_eq!(
-            with_crate_targets("info,minikv::s3=debug,minikv_core::log::writer"),
-            "info,minikv::s3=debug,minikv_core::log::writer,minikv_s3=debug,minikv_storage::log::writer"
+            with_crate_targets("info,minikv::s3=debug,minikv::ops::apply"),
+            "info,minikv::s3=debug,minikv::ops::apply,minikv_s3=debug,minikv_service::ops::apply"
         );
-        let core = with_crate_targets("minikv_core=debug");
-        assert!(core.contains(",minikv_node=debug") && !core.contains("minikv_s3"));
-        let renamed = with_crate_targets("minikv::outbound::lane=debug");
-        assert!(renamed.contains(",minikv_service::outbound::delivery_queue=debug"));
         for server in ["minikv::serve", "minikv_server"] {
             let moved = with_crate_targets(&format!("{server}::measure=debug"));
             assert!(moved.contains(",minikv_listener::measure=debug"));

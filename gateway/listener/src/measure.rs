@@ -83,12 +83,12 @@ impl Measure {
             handled.error = extensions.get::<ErrorCode>().map(|code| code.0);
         }
         if let Some(who) = extensions.get::<AuditedCaller>() {
-            who.tell(handled);
+            who.fill_record(handled);
         }
     }
 
     /// Like `learn`, for a request whose path does not name the bucket and key as S3 does.
-    pub fn learn_elsewhere<B>(&mut self, answer: &Response<B>) {
+    pub(crate) fn learn_elsewhere<B>(&mut self, answer: &Response<B>) {
         self.learn(answer);
         if let Some(handled) = &mut self.handled {
             handled.named.get_or_insert_default();
@@ -125,7 +125,7 @@ impl Measure {
 
     /// Stops the timer for a response that streams until the client disconnects. Its duration says
     /// nothing about the server's latency.
-    pub fn ends_here(&mut self) {
+    pub(crate) fn ends_here(&mut self) {
         self.has_ended = true;
     }
 }

@@ -21,7 +21,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Either, Full};
 use minikv_base::steps;
 use minikv_cluster::kv::{Credentials, Kv};
-use minikv_config::{Config, IpNetwork, MinioPolicyDialect};
+use minikv_config::{Config, MinioPolicyDialect};
 use minikv_http::health::{Probes, STORE_HEADER, store_tag};
 use minikv_http::kv::default_bucket;
 use minikv_http::metrics::Metrics;
@@ -30,6 +30,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::policy::Dialect;
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::network::IpNetwork;
 use minikv_model::object::origin::Address;
 use minikv_s3::access_log_format::TlsParameters;
 use minikv_s3::audited::{Auditor, RequestSummary};
@@ -133,7 +134,7 @@ impl S3Port {
             proxies: config
                 .trusted_proxies
                 .iter()
-                .flat_map(|text| text.parse())
+                .filter_map(|text| IpNetwork::parse(text))
                 .collect(),
             auditor,
             secured: None,
@@ -349,7 +350,7 @@ impl S3Port {
         let place = self.admission.enter().await;
         let mut audited = None;
         let response = if let Some(place) = &place {
-            request.body_mut().set_place(place.clone());
+            request.body_mut().set_slot(place.clone());
             request.extensions_mut().insert(place.clone());
             if is_admin && let Some(port) = self.admin_port(request.headers(), peer, client) {
                 request.extensions_mut().insert(port);

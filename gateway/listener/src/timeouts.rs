@@ -57,7 +57,7 @@ impl Activity {
         self.start.elapsed().as_millis() as u64
     }
 
-    pub fn bytes_received(&self) {
+    pub(crate) fn bytes_received(&self) {
         self.bytes_received_at(self.now_ms());
     }
 
@@ -70,7 +70,7 @@ impl Activity {
     }
 
     /// Called when the head of a request is complete. The request runs until the guard is dropped.
-    pub fn begin_request(self: &Arc<Activity>) -> InRequest {
+    pub(crate) fn begin_request(self: &Arc<Activity>) -> InRequest {
         self.request_began();
         InRequest(self.clone())
     }
@@ -89,11 +89,11 @@ impl Activity {
 
     /// Called when the response was sent before the request body was read, so the client is still
     /// sending.
-    pub fn body_left_unread(&self) {
+    pub(crate) fn body_left_unread(&self) {
         self.unread_body.store(true, Ordering::Relaxed);
     }
 
-    pub fn has_unread_body(&self) -> bool {
+    pub(crate) fn has_unread_body(&self) -> bool {
         self.unread_body.load(Ordering::Relaxed)
     }
 
@@ -104,7 +104,7 @@ impl Activity {
         }
     }
 
-    pub fn owes_answer(&self) -> bool {
+    pub(crate) fn owes_answer(&self) -> bool {
         self.owes_answer.load(Ordering::Relaxed)
     }
 

@@ -4,4 +4,3 @@
 
 pub mod auth;
 pub mod object;
-mod release_0_2;

@@ -93,10 +93,10 @@ impl S3Access for Routes {
 
 /// Assigns the operation to a call. Fails if the call has parameters or headers that belong to
 /// another operation.
-pub fn take_route(call: &S3Call, operation: &str) -> Result<(), WireError> {
+pub(crate) fn take_route(call: &S3Call, operation: &str) -> Result<(), WireError> {
     let route = route::admit(operation, &call.query)?;
     call.set_route(route);
     import::admit(call, route.name)?;
     conditions::check_supported(route.name, &call.headers)?;
-    lock::check_place(route.name, &call.headers)
+    lock::check_operation(route.name, &call.headers)
 }

@@ -79,7 +79,7 @@ impl AccessLogLine<'_> {
     pub fn text(&self) -> String {
         let mut out = String::with_capacity(512);
         out.push('[');
-        dates::write_log_date(&mut out, self.at);
+        out.push_str(&dates::log_date(self.at));
         out.push(']');
         number(&mut out, self.address);
         word(&mut out, self.requester);

@@ -283,7 +283,7 @@ pub async fn put_object_acl(
 }
 
 /// Returns `BucketOwnerEnforced`, unless another value was set or the controls were deleted.
-pub async fn get_bucket_ownership_controls(
+pub(crate) async fn get_bucket_ownership_controls(
     ctx: &OpContext,
     call: &S3Call,
     input: GetBucketOwnershipControlsInput,
@@ -298,7 +298,7 @@ pub async fn get_bucket_ownership_controls(
     Ok(S3Response::new(GetBucketOwnershipControlsOutput::default()))
 }
 
-pub async fn put_bucket_ownership_controls(
+pub(crate) async fn put_bucket_ownership_controls(
     ctx: &OpContext,
     call: &S3Call,
     input: PutBucketOwnershipControlsInput,
@@ -313,7 +313,7 @@ pub async fn put_bucket_ownership_controls(
     Ok(S3Response::new(PutBucketOwnershipControlsOutput::default()))
 }
 
-pub async fn delete_bucket_ownership_controls(
+pub(crate) async fn delete_bucket_ownership_controls(
     ctx: &OpContext,
     call: &S3Call,
     input: DeleteBucketOwnershipControlsInput,

@@ -63,7 +63,7 @@ impl AuditedCaller {
     }
 
     /// Copies the caller's details into the request's record.
-    pub fn tell(&self, handled: &mut RequestRecord) {
+    pub fn fill_record(&self, handled: &mut RequestRecord) {
         handled.who = Some(self.caller.principal().clone());
         handled.tenant = self.caller.buckets().tenant();
         handled.named = self.named.clone().map(Box::new);
@@ -257,7 +257,7 @@ impl FinishedRequest {
         if self.is_audited
             && let Some(audit) = self.auditor.audit.clone()
         {
-            audit.note(move |lines| self.tell(lines, now_ms, traffic));
+            audit.note(move |lines| self.write_lines(lines, now_ms, traffic));
         }
     }
 
@@ -293,7 +293,7 @@ impl FinishedRequest {
         pairs.find_map(|(name, value)| (name == "versionId").then_some(value))
     }
 
-    fn tell(&self, lines: &mut Lines, now_ms: u64, traffic: Traffic) {
+    fn write_lines(&self, lines: &mut Lines, now_ms: u64, traffic: Traffic) {
         let (bucket, key) = self.named();
         let key = redact(&key);
         let who = self.who.as_ref();

@@ -22,7 +22,7 @@ use super::xml::Document;
 const BLOCKED: &str = "BlockedEncryptionTypes";
 
 /// The document to pass to s3s, which does not support `BlockedEncryptionTypes`.
-pub fn for_s3s(xml: &[u8]) -> Bytes {
+pub(crate) fn for_s3s(xml: &[u8]) -> Bytes {
     request_xml::without(xml, BLOCKED)
 }
 
@@ -125,7 +125,7 @@ fn blocks_customer_keys(xml: &[u8]) -> Result<Option<bool>, WireError> {
     })
 }
 
-pub async fn delete_bucket_encryption(
+pub(crate) async fn delete_bucket_encryption(
     ctx: &OpContext,
     call: &S3Call,
     input: DeleteBucketEncryptionInput,

@@ -2,7 +2,7 @@
 
 use http::HeaderMap;
 use minikv_model::auth::condition_values::LOCATION;
-use minikv_model::object::import::{self, ImportRequest};
+use minikv_model::object::import::{self};
 use minikv_service::ops::{self, OpContext};
 use minikv_service::store::Versioning;
 use s3s::S3Response;
@@ -24,8 +24,8 @@ pub async fn list_buckets(
     input: ListBucketsInput,
 ) -> Reply<ListBucketsOutput> {
     let mut out = HeaderMap::new();
-    if let Some(request) = call.import() {
-        ops::prepare_import(ctx, &call.caller, *request == ImportRequest::Check).await?;
+    if call.import().is_some() {
+        ops::prepare_import(ctx, &call.caller).await?;
         header(&mut out, import::HEADER, "ready");
     }
     let request = ops::ListBuckets {
@@ -42,7 +42,7 @@ pub async fn list_buckets(
         for bucket in &page.buckets {
             list.inside("Bucket", |line| {
                 line.element("Name", &bucket.name);
-                line.moment("CreationDate", bucket.created_ms);
+                line.timestamp("CreationDate", bucket.created_ms);
                 line.element("BucketRegion", ctx.region());
             });
         }
@@ -113,7 +113,7 @@ pub async fn delete_bucket(
 }
 
 /// S3 leaves the location of us-east-1 empty.
-pub async fn get_bucket_location(
+pub(crate) async fn get_bucket_location(
     ctx: &OpContext,
     call: &S3Call,
     input: GetBucketLocationInput,
@@ -128,7 +128,7 @@ pub async fn get_bucket_location(
     Ok(S3Response::new(GetBucketLocationOutput::default()))
 }
 
-pub async fn get_bucket_versioning(
+pub(crate) async fn get_bucket_versioning(
     ctx: &OpContext,
     call: &S3Call,
     input: GetBucketVersioningInput,

@@ -72,7 +72,7 @@ impl S3Call {
         }
     }
 
-    pub fn with_document(self, document: Bytes) -> S3Call {
+    pub(crate) fn with_document(self, document: Bytes) -> S3Call {
         S3Call { document, ..self }
     }
 
@@ -86,7 +86,7 @@ impl S3Call {
     }
 
     /// Takes the body of the object.
-    pub fn take_payload(&self) -> Payload {
+    pub(crate) fn take_payload(&self) -> Payload {
         let payload = self.payload.lock().take();
         let mut payload = payload.map_or_else(|| Payload::from_pieces([]), |payload| *payload);
         self.progress.get_or_init(|| payload.track());
@@ -112,21 +112,21 @@ impl S3Call {
     }
 
     /// Responds with this document instead of the one that s3s would write.
-    pub fn answer_with(&self, document: Document) {
+    pub(crate) fn answer_with(&self, document: Document) {
         self.answer(StatusCode::OK, ReplyBody::from(document.finish()));
         self.outcome.lock().is_xml = true;
     }
 
     /// Records the per-key results of DeleteObjects for the audit trail.
-    pub fn has_deleted(&self, deleted: Vec<Deletion>) {
+    pub(crate) fn has_deleted(&self, deleted: Vec<Deletion>) {
         self.outcome.lock().deleted = deleted;
     }
 
-    pub fn take_outcome(&self) -> ResponseOverrides {
+    pub(crate) fn take_outcome(&self) -> ResponseOverrides {
         std::mem::take(&mut self.outcome.lock())
     }
 
-    pub fn set_route(&self, route: Route) {
+    pub(crate) fn set_route(&self, route: Route) {
         let _ = self.route.set(route);
     }
 

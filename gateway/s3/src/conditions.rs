@@ -28,7 +28,7 @@ fn parsed<T>(
     parse(text.trim()).map(Some).ok_or_else(|| invalid(name))
 }
 
-pub fn for_read(call: &S3Call) -> Result<ReadConditions, WireError> {
+pub(crate) fn for_read(call: &S3Call) -> Result<ReadConditions, WireError> {
     let date = |name| call.header(name).and_then(client_date::parse_seconds);
     Ok(ReadConditions {
         if_match: parsed(call, "if-match", EtagList::parse)?,
@@ -38,14 +38,14 @@ pub fn for_read(call: &S3Call) -> Result<ReadConditions, WireError> {
     })
 }
 
-pub fn for_new_upload(call: &S3Call) -> Result<ReadConditions, WireError> {
+pub(crate) fn for_new_upload(call: &S3Call) -> Result<ReadConditions, WireError> {
     Ok(ReadConditions {
         if_modified_since: None,
         ..for_read(call)?
     })
 }
 
-pub fn for_copy_source(call: &S3Call) -> Result<ReadConditions, WireError> {
+pub(crate) fn for_copy_source(call: &S3Call) -> Result<ReadConditions, WireError> {
     let date = |name| parsed(call, name, client_date::parse_seconds);
     Ok(ReadConditions {
         if_match: parsed(call, "x-amz-copy-source-if-match", EtagList::parse)?,
@@ -63,7 +63,7 @@ pub fn for_write(call: &S3Call) -> Result<Conditions, WireError> {
     })
 }
 
-pub fn for_delete(call: &S3Call) -> Result<Conditions, WireError> {
+pub(crate) fn for_delete(call: &S3Call) -> Result<Conditions, WireError> {
     Ok(Conditions {
         if_match_size: parsed(call, "x-amz-if-match-size", |text| text.parse().ok())?,
         if_match_modified_ms: parsed(

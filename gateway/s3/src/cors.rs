@@ -108,7 +108,7 @@ pub async fn get_bucket_cors(
     Ok(S3Response::new(GetBucketCorsOutput::default()))
 }
 
-pub async fn delete_bucket_cors(
+pub(crate) async fn delete_bucket_cors(
     ctx: &OpContext,
     call: &S3Call,
     input: DeleteBucketCorsInput,
@@ -200,7 +200,7 @@ pub async fn preflight(
 
 /// Checks an anonymous form upload. If the request has an `Origin`, a CORS rule must allow POST
 /// from that origin.
-pub async fn check_form(
+pub(crate) async fn check_form(
     ctx: &OpContext,
     server: &ServerRules,
     headers: &HeaderMap,
@@ -259,7 +259,7 @@ const EXPOSED: [&str; 9] = [
 ];
 
 /// The server's rule for these origins. Empty if there are no origins.
-pub fn rules_of_server(origins: &[String]) -> Vec<CorsRule> {
+pub(crate) fn rules_of_server(origins: &[String]) -> Vec<CorsRule> {
     if origins.is_empty() {
         return Vec::new();
     }
@@ -280,7 +280,7 @@ pub fn rules_of_server(origins: &[String]) -> Vec<CorsRule> {
 ///
 /// This looks up the bucket a second time, because a call that was rejected before its own lookup
 /// also needs the headers. Without them the page could not read the error.
-pub async fn add_headers(
+pub(crate) async fn add_headers(
     ctx: &OpContext,
     server: &ServerRules,
     hosts: &Hosts,

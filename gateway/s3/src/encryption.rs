@@ -47,7 +47,7 @@ fn is_mentioned(headers: &HeaderMap) -> bool {
 }
 
 /// Whether a request includes a client key, which requires TLS.
-pub fn brings_key(headers: &HeaderMap) -> bool {
+pub(crate) fn brings_key(headers: &HeaderMap) -> bool {
     is_mentioned(headers)
         && CUSTOMER
             .iter()
@@ -204,7 +204,7 @@ fn context(text: &str) -> Result<String, WireError> {
 }
 
 /// Adds the encryption headers to a response.
-pub fn tell(out: &mut HeaderMap, guard: Option<&Guard>, call: &S3Call) {
+pub(crate) fn add_headers(out: &mut HeaderMap, guard: Option<&Guard>, call: &S3Call) {
     let Some(guard) = guard else { return };
     if let Some(method) = guard.name() {
         header(out, METHOD, method);
@@ -227,18 +227,18 @@ pub fn tell(out: &mut HeaderMap, guard: Option<&Guard>, call: &S3Call) {
     }
 }
 
-/// Like `tell`. A signed HEAD also gets the SSE-KMS context, so that a copy can keep it.
-pub(crate) fn tell_reader(out: &mut HeaderMap, guard: Option<&Guard>, call: &S3Call) {
+/// Like `add_headers`. A signed HEAD also gets the SSE-KMS context, so that a copy can keep it.
+pub(crate) fn add_read_headers(out: &mut HeaderMap, guard: Option<&Guard>, call: &S3Call) {
     if call.operation() == "HeadObject" && call.caller.role != PrincipalRole::Nobody {
-        tell_writer(out, guard, call);
+        add_write_headers(out, guard, call);
     } else {
-        tell(out, guard, call);
+        add_headers(out, guard, call);
     }
 }
 
-/// Like `tell`, plus the SSE-KMS context.
-pub fn tell_writer(out: &mut HeaderMap, guard: Option<&Guard>, call: &S3Call) {
-    tell(out, guard, call);
+/// Like `add_headers`, plus the SSE-KMS context.
+pub(crate) fn add_write_headers(out: &mut HeaderMap, guard: Option<&Guard>, call: &S3Call) {
+    add_headers(out, guard, call);
     if let Some(Guard::Kms(kms)) = guard
         && !kms.context.is_empty()
     {

@@ -24,7 +24,7 @@ use super::lock;
 use super::minio;
 
 /// S3's limit on the headers of a request, names and values.
-pub const MAX_HEADER_BYTES: usize = 8 << 10;
+pub(crate) const MAX_HEADER_BYTES: usize = 8 << 10;
 
 const METADATA: &str = "x-amz-meta-";
 

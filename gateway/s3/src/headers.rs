@@ -77,7 +77,7 @@ pub fn tags(call: &S3Call) -> Result<Tags, WireError> {
 }
 
 /// The tags of a copy. `None` means that the source's tags are copied (`x-amz-tagging-directive`).
-pub fn tags_of_copy(call: &S3Call) -> Result<Option<Tags>, WireError> {
+pub(crate) fn tags_of_copy(call: &S3Call) -> Result<Option<Tags>, WireError> {
     match directive(call, "x-amz-tagging-directive")? {
         Directive::Copy => Ok(None),
         Directive::Replace => tags(call).map(Some),
@@ -91,7 +91,7 @@ pub fn algorithm(call: &S3Call) -> Option<Algorithm> {
 }
 
 /// `x-amz-checksum-type`. Unknown values were rejected earlier.
-pub fn checksum_kind(call: &S3Call) -> Option<ChecksumKind> {
+pub(crate) fn checksum_kind(call: &S3Call) -> Option<ChecksumKind> {
     call.header("x-amz-checksum-type")
         .and_then(ChecksumKind::by_name)
 }
@@ -188,9 +188,9 @@ pub fn of_object(call: &S3Call, head: &ObjectHead) -> Result<HeaderMap, WireErro
         );
         put(HeaderName::from_static("x-amz-checksum-type"), kind.name());
     }
-    encryption::tell_reader(&mut out, head.record.guard(), call);
-    labels::tell(&mut out, &head.record.labels);
-    lock::tell(&mut out, &head.lock);
+    encryption::add_read_headers(&mut out, head.record.guard(), call);
+    labels::add_headers(&mut out, &head.record.labels);
+    lock::add_headers(&mut out, &head.lock);
     out.insert(CONTENT_LENGTH, HeaderValue::from(head.plan.len()));
     Ok(out)
 }
@@ -201,7 +201,7 @@ fn wants_checksum(call: &S3Call) -> bool {
 }
 
 /// Adds a checksum to the response headers of a write.
-pub fn of_checksum(out: &mut HeaderMap, checksum: &Checksum) {
+pub(crate) fn of_checksum(out: &mut HeaderMap, checksum: &Checksum) {
     if let Ok(value) = HeaderValue::try_from(checksum.text()) {
         out.insert(HeaderName::from_static(checksum.algorithm.header()), value);
     }

@@ -11,7 +11,7 @@ use minikv_model::object::dates;
 use minikv_model::object::import::{HEADER, ImportRequest, LOCK_ELEMENT, TAGS_HEADER};
 use minikv_model::object::lock::{hold_name, mode_name};
 use minikv_model::object::record::header_text;
-use minikv_service::ops::{ImportFacts, VersionError};
+use minikv_service::ops::ImportFacts;
 use minikv_service::outbound::copy::{LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL};
 
 use super::call::S3Call;
@@ -85,7 +85,7 @@ pub fn version_id(call: &S3Call, assigned: impl ToString) -> String {
 }
 
 /// Gives the response to a GET or HEAD the preserved ID, and tells an import about the version's tags.
-pub fn complete_headers(call: &S3Call, imported: Option<&ImportFacts>, out: &mut HeaderMap) {
+pub(crate) fn complete_headers(call: &S3Call, imported: Option<&ImportFacts>, out: &mut HeaderMap) {
     let Some(imported) = imported else {
         return;
     };
@@ -98,35 +98,20 @@ pub fn complete_headers(call: &S3Call, imported: Option<&ImportFacts>, out: &mut
 }
 
 /// Adds a version's lock to a listing. Other keys than root's need a permission for each version.
-pub fn list_lock(call: &S3Call, imported: &ImportFacts, document: &mut Document) {
+pub(crate) fn list_lock(call: &S3Call, imported: &ImportFacts, document: &mut Document) {
     if is_root_key(call) {
         document.inside(LOCK_ELEMENT, |inner| {
             if let Some(retention) = imported.lock.retention {
                 inner.element(LOCK_MODE.as_str(), mode_name(retention.mode));
-                inner.moment(LOCK_UNTIL.as_str(), retention.until_ms);
+                inner.timestamp(LOCK_UNTIL.as_str(), retention.until_ms);
             }
             inner.maybe(LEGAL_HOLD.as_str(), imported.lock.hold.map(hold_name));
         });
     }
 }
 
-impl From<VersionError> for WireError {
-    fn from(VersionError { error, imported }: VersionError) -> WireError {
-        let mut error = WireError::from(error);
-        if let Some(id) = imported.as_deref().and_then(ImportFacts::preserved_id)
-            && let Some((_, sent)) = error
-                .headers
-                .iter_mut()
-                .find(|(name, _)| name == VERSION_ID)
-        {
-            id.clone_into(sent);
-        }
-        error
-    }
-}
-
 /// The name in the audit trail of an operation that preserves history.
-pub fn audit_name(operation: &str) -> &'static str {
+pub(crate) fn audit_name(operation: &str) -> &'static str {
     match operation {
         "DeleteObject" => "ImportDeleteMarker",
         _ => "ImportObject",

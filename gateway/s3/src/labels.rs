@@ -26,7 +26,7 @@ pub fn asked(call: &S3Call) -> Result<Labels, WireError> {
 }
 
 /// Adds the labels to the response headers of a GET or HEAD.
-pub fn tell(out: &mut HeaderMap, labels: &Labels) {
+pub(crate) fn add_headers(out: &mut HeaderMap, labels: &Labels) {
     if let Some(class) = labels.special_class() {
         header(out, CLASS, class);
     }

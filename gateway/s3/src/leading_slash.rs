@@ -27,7 +27,7 @@ fn stripped(key: &str) -> Option<String> {
 }
 
 /// The key that takes effect for one in a form or an XML document.
-pub fn effective_key(ctx: &OpContext, key: String) -> String {
+pub(crate) fn effective_key(ctx: &OpContext, key: String) -> String {
     if ctx.strips_leading_slashes() {
         stripped(&key).unwrap_or(key)
     } else {

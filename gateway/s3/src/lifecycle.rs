@@ -38,7 +38,7 @@ fn minimum(varies: bool) -> &'static str {
     if varies { BY_CLASS } else { ALL_CLASSES }
 }
 
-pub async fn put_bucket_lifecycle_configuration(
+pub(crate) async fn put_bucket_lifecycle_configuration(
     ctx: &OpContext,
     call: &S3Call,
     input: PutBucketLifecycleConfigurationInput,
@@ -65,7 +65,7 @@ pub async fn put_bucket_lifecycle_configuration(
     ))
 }
 
-pub async fn get_bucket_lifecycle_configuration(
+pub(crate) async fn get_bucket_lifecycle_configuration(
     ctx: &OpContext,
     call: &S3Call,
     input: GetBucketLifecycleConfigurationInput,
@@ -93,7 +93,7 @@ pub async fn get_bucket_lifecycle_configuration(
     Ok(S3Response::with_headers(output, out))
 }
 
-pub async fn delete_bucket_lifecycle(
+pub(crate) async fn delete_bucket_lifecycle(
     ctx: &OpContext,
     call: &S3Call,
     input: DeleteBucketLifecycleInput,
@@ -184,7 +184,7 @@ fn show(document: &mut Document, rule: &BucketLifecycleRule) {
     if let Some(expiration) = &rule.expiration {
         document.inside("Expiration", |inner| match expiration {
             lifecycle::Expiration::Days(days) => inner.number("Days", u64::from(*days)),
-            lifecycle::Expiration::Date(at_ms) => inner.moment("Date", *at_ms),
+            lifecycle::Expiration::Date(at_ms) => inner.timestamp("Date", *at_ms),
             lifecycle::Expiration::Marker(goes) => inner.flag("ExpiredObjectDeleteMarker", *goes),
         });
     }

@@ -127,7 +127,7 @@ async fn begin(
         }
     });
     let told = told.map(move |(changes, objects)| {
-        let lines = wanted.tell(&changes, &objects, &region);
+        let lines = wanted.encode(&changes, &objects, &region);
         Ok::<_, Infallible>(Frame::data(lines))
     });
     let body = s3s::Body::http_body_unsync(StreamBody::new(told));
@@ -153,7 +153,7 @@ fn bucket_of(hosts: &Hosts, path: &str, call: &S3Call) -> Result<BucketRef, Wire
 
 impl EventFilter {
     /// Returns output even if no change matches, so that the connection is never idle for long.
-    fn tell(&self, changes: &Changes, objects: &[EventObject], region: &str) -> Bytes {
+    fn encode(&self, changes: &Changes, objects: &[EventObject], region: &str) -> Bytes {
         let mut lines = String::new();
         for (found, object) in changes.changes.iter().zip(objects) {
             if let Some(record) = self.record(changes, found, object, region) {

@@ -111,7 +111,7 @@ fn object(
     owners: &mut Option<Owners<'_>>,
 ) {
     document.key("Key", naming.write(&name(&line.key)));
-    document.moment("LastModified", line.modified_ms);
+    document.timestamp("LastModified", line.modified_ms);
     document.etag(&line.etag);
     checksum(document, line.checksum);
     document.number("Size", line.size);
@@ -332,7 +332,7 @@ pub async fn list_object_versions(
                     super::import::list_lock(call, imported, inner);
                 }
                 if let Some(preserved) = &imported.preserved {
-                    inner.moment(TIME_ELEMENT, preserved.modified_ms);
+                    inner.timestamp(TIME_ELEMENT, preserved.modified_ms);
                 }
             }
         });
@@ -355,7 +355,7 @@ fn version(
         None => document.element("VersionId", line.version.to_string()),
     }
     document.flag("IsLatest", line.is_latest);
-    document.moment("LastModified", line.modified_ms);
+    document.timestamp("LastModified", line.modified_ms);
     if !line.is_marker {
         document.etag(&line.etag);
         checksum(document, line.checksum);

@@ -35,7 +35,7 @@ fn first(headers: &HeaderMap) -> Option<&HeaderName> {
 
 /// Rejects lock headers on calls that do not create an object, such as uploading a part or
 /// completing an upload, where they would have no effect.
-pub fn check_place(operation: &str, headers: &HeaderMap) -> Result<(), WireError> {
+pub(crate) fn check_operation(operation: &str, headers: &HeaderMap) -> Result<(), WireError> {
     let makes_one = ["PutObject", "CopyObject", "CreateMultipartUpload"].contains(&operation);
     if makes_one {
         return Ok(());
@@ -58,7 +58,7 @@ impl From<LockError> for WireError {
         };
         let not_found = |code| WireError::new(code, StatusCode::NOT_FOUND, error.to_string());
         match error {
-            LockError::NoLock | LockError::NoChecksum => WireError::invalid(message),
+            LockError::NoLock => WireError::invalid(message),
             LockError::NotConfigured => not_found("ObjectLockConfigurationNotFoundError"),
             LockError::NoneOfObject => not_found("NoSuchObjectLockConfiguration"),
             LockError::Mode | LockError::Half => argument(MODE),
@@ -94,7 +94,7 @@ pub fn bypass(call: &S3Call) -> Result<bool, WireError> {
 }
 
 /// Adds the lock headers to a response.
-pub fn tell(out: &mut HeaderMap, lock: &Lock) {
+pub(crate) fn add_headers(out: &mut HeaderMap, lock: &Lock) {
     if let Some(retention) = &lock.retention {
         header(out, MODE, lock::mode_name(retention.mode));
         header(out, UNTIL, &dates::rfc3339(retention.until_ms));
@@ -163,7 +163,7 @@ pub async fn get_object_retention(
     let found = ops::get_object_retention(ctx, &call.caller, asked).await?;
     let mut document = Document::new("Retention");
     document.element("Mode", lock::mode_name(found.mode));
-    document.moment("RetainUntilDate", found.until_ms);
+    document.timestamp("RetainUntilDate", found.until_ms);
     call.answer_with(document);
     Ok(S3Response::new(GetObjectRetentionOutput::default()))
 }

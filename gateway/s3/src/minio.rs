@@ -58,7 +58,7 @@ pub fn check_delete(call: &S3Call) -> Result<(), WireError> {
 
 /// Adds a note that MinIO's force-delete header is unsupported to a `BucketNotEmpty` error. For an
 /// empty bucket the header makes no difference.
-pub fn explain_not_forced(call: &S3Call, mut error: WireError) -> WireError {
+pub(crate) fn explain_not_forced(call: &S3Call, mut error: WireError) -> WireError {
     if error.code == "BucketNotEmpty" && is_forced(call) {
         let unsupported = unsupported(FORCE_DELETE, "delete all versions first");
         error.message = format!("{} ({})", error.message, unsupported.message);
@@ -68,7 +68,7 @@ pub fn explain_not_forced(call: &S3Call, mut error: WireError) -> WireError {
 
 /// Checks the elements of a VersioningConfiguration that s3s skips. Elements that request nothing
 /// are accepted.
-pub fn check_versioning(xml: &[u8]) -> Result<(), WireError> {
+pub(crate) fn check_versioning(xml: &[u8]) -> Result<(), WireError> {
     request_xml::read(xml, |document| {
         for element in &document.children {
             let asks = match element.name {

@@ -13,7 +13,7 @@ use super::objects::Reply;
 use super::xml::Document;
 
 /// Returns an empty document for a bucket without rules.
-pub async fn get_bucket_notification_configuration(
+pub(crate) async fn get_bucket_notification_configuration(
     ctx: &OpContext,
     call: &S3Call,
     input: GetBucketNotificationConfigurationInput,
@@ -30,7 +30,7 @@ pub async fn get_bucket_notification_configuration(
     ))
 }
 
-pub async fn put_bucket_notification_configuration(
+pub(crate) async fn put_bucket_notification_configuration(
     ctx: &OpContext,
     call: &S3Call,
     input: PutBucketNotificationConfigurationInput,

@@ -9,6 +9,8 @@ use minikv_model::object::dates;
 use minikv_model::object::etag;
 use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::record::{ContentHeaders, ObjectRecord};
+use minikv_model::object::replica::MARKER_HEADER;
+use minikv_model::object::requester::WriteMethod;
 use minikv_service::kv::headers::{DETAILS, REVISION, S3_URL, TTL};
 use minikv_service::ops::{self, OpContext, VersionReply};
 use minikv_service::store::Conditions;
@@ -61,7 +63,7 @@ pub async fn put_object(
         payload: call.take_payload(),
     };
     let removed = removed_version(call, &request.bucket, &request.key, None);
-    let reply = match ops::put_object_with(ctx, &call.caller, request, call.import()).await {
+    let reply = match ops::put_object(ctx, &call.caller, request, call.import()).await {
         Ok(reply) => reply,
         Err(error) => return Err(explain_write(ctx, call, removed, error).await),
     };
@@ -83,7 +85,7 @@ pub async fn put_object(
     if let Some(expiration) = &reply.expiration {
         header(&mut out, "x-amz-expiration", expiration);
     }
-    encryption::tell_writer(&mut out, reply.guard.as_ref(), call);
+    encryption::add_write_headers(&mut out, reply.guard.as_ref(), call);
     Ok(S3Response::with_headers(PutObjectOutput::default(), out))
 }
 
@@ -112,7 +114,7 @@ fn get(
 }
 
 /// A 304 has the same cache headers as the 200, so `response-*` parameters override them there too.
-fn failed(call: &S3Call, error: ops::VersionError) -> WireError {
+fn failed(call: &S3Call, error: ops::OpError) -> WireError {
     let mut error = WireError::from(error);
     if error.status == StatusCode::NOT_MODIFIED {
         for (name, parameter) in [
@@ -222,7 +224,10 @@ pub async fn delete_object(
         &request.key,
         request.version.as_deref(),
     );
-    let reply = match ops::delete_object_with(ctx, &call.caller, request, call.import()).await {
+    let is_replica = call.caller.request().headers.contains_key(MARKER_HEADER);
+    let replicator = is_replica.then(|| call.caller.clone().writing_by(WriteMethod::Replica));
+    let caller = replicator.as_ref().unwrap_or(&call.caller);
+    let reply = match ops::delete_object(ctx, caller, request, call.import()).await {
         Ok(reply) => reply,
         Err(error) => return Err(explain_write(ctx, call, removed, error).await),
     };
@@ -416,7 +421,7 @@ pub async fn copy_object(
     let copied = ops::copy_object(ctx, &call.caller, request).await?;
     let reply = &copied.reply;
     let mut document = Document::new("CopyObjectResult");
-    document.moment("LastModified", reply.modified_ms);
+    document.timestamp("LastModified", reply.modified_ms);
     document.etag(&reply.etag);
     if let Some(checksum) = &reply.record.checksum {
         document.checksum(checksum);
@@ -434,7 +439,7 @@ pub async fn copy_object(
     if let Some(version) = reply.version {
         header(&mut out, "x-amz-version-id", &version.to_string());
     }
-    encryption::tell_writer(&mut out, reply.guard.as_ref(), call);
+    encryption::add_write_headers(&mut out, reply.guard.as_ref(), call);
     if let Some(expiration) = &reply.expiration {
         header(&mut out, "x-amz-expiration", expiration);
     }

@@ -9,7 +9,7 @@ use super::error::WireError;
 use super::request_xml::{self, Element};
 
 /// The placeholder that s3s receives instead of the list.
-pub fn stand_in(list: Bytes) -> Bytes {
+pub(crate) fn stand_in(list: Bytes) -> Bytes {
     if list.is_empty() {
         list
     } else {

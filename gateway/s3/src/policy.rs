@@ -102,7 +102,7 @@ pub async fn put_public_access_block(
     Ok(S3Response::new(PutPublicAccessBlockOutput::default()))
 }
 
-pub async fn delete_public_access_block(
+pub(crate) async fn delete_public_access_block(
     ctx: &OpContext,
     call: &S3Call,
     input: DeletePublicAccessBlockInput,

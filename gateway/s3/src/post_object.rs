@@ -59,7 +59,7 @@ const AS_HEADERS: [&str; 6] = [
     "expires",
 ];
 
-pub fn is_form_upload(parts: &Parts) -> bool {
+pub(crate) fn is_form_upload(parts: &Parts) -> bool {
     const FORM: &[u8] = b"multipart/form-data";
     let content_type = parts.headers.get(CONTENT_TYPE);
     let content_type = content_type.map_or(b"".as_slice(), HeaderValue::as_bytes);

@@ -33,7 +33,7 @@ impl Leftover {
     }
 
     /// Takes the body for reading.
-    pub fn take_body(&self) -> Option<ClientBody> {
+    pub(crate) fn take_body(&self) -> Option<ClientBody> {
         self.take().map(|(body, _)| body)
     }
 

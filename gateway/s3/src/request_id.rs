@@ -44,7 +44,7 @@ impl RequestId {
     }
 
     /// `x-amz-id-2`, which also identifies the process.
-    pub fn host_id(self) -> String {
+    pub(crate) fn host_id(self) -> String {
         let mut bytes = [0; 24];
         bytes[..8].copy_from_slice(&start().1.to_be_bytes());
         bytes[8..16].copy_from_slice(&start().0.to_be_bytes());

@@ -42,7 +42,11 @@ pub enum ResourceLevel {
 }
 
 /// The error for a request without an operation.
-pub fn no_operation(method: &str, place: ResourceLevel, query: &[(String, String)]) -> WireError {
+pub(crate) fn no_operation(
+    method: &str,
+    place: ResourceLevel,
+    query: &[(String, String)],
+) -> WireError {
     let mut names = query.iter().map(|(name, _)| name);
     if let Some(error) = names.find_map(|name| unsupported(name, find_sub_resource(name), "")) {
         return error;
@@ -63,7 +67,7 @@ pub fn no_operation(method: &str, place: ResourceLevel, query: &[(String, String
 }
 
 /// Adds `Allow` with S3's methods to a 405.
-pub fn with_methods(
+pub(crate) fn with_methods(
     error: WireError,
     method: &str,
     place: ResourceLevel,
@@ -124,7 +128,7 @@ pub fn admit(operation: &str, query: &[(String, String)]) -> Result<Route, WireE
 }
 
 /// Whether the body of a PUT on an object is the object's bytes.
-pub fn carries_object(query: &[(String, String)]) -> bool {
+pub(crate) fn carries_object(query: &[(String, String)]) -> bool {
     let has_xml_body = |name: &str| {
         let mut all = SUB_RESOURCES.iter();
         all.any(|known| known.name == name && known.has_xml_put_on_object())

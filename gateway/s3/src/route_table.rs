@@ -82,7 +82,7 @@ const fn operations(
 
 impl SubResource {
     /// Whether minikv supports a PUT of this sub-resource on an object, with an XML body.
-    pub fn has_xml_put_on_object(&self) -> bool {
+    pub(crate) fn has_xml_put_on_object(&self) -> bool {
         self.xml.is_some() && self.object.methods.contains(&"PUT") && !self.object.routes.is_empty()
     }
 
@@ -389,7 +389,7 @@ pub const OTHERS: [(&str, Unsupported); 18] = [
     ("replication-reset-status", &[]),
 ];
 
-pub fn find_sub_resource(name: &str) -> Option<&'static SubResource> {
+pub(crate) fn find_sub_resource(name: &str) -> Option<&'static SubResource> {
     SUB_RESOURCES.iter().find(|resource| resource.name == name)
 }
 
@@ -401,7 +401,7 @@ pub struct FoundRoute {
     pub log_name: Option<&'static str>,
 }
 
-pub fn find_route(operation: &str) -> Option<FoundRoute> {
+pub(crate) fn find_route(operation: &str) -> Option<FoundRoute> {
     let find = |routes: &[Route], sub_resource, log_name| {
         let route = *routes.iter().find(|route| route.name == operation)?;
         Some(FoundRoute {

@@ -18,7 +18,7 @@ pub(super) const SNAPSHOT: &str = "Snapshot";
 
 /// The version that a write removes even while versioning is enabled: the one that it names, or the
 /// null version that an import replaces.
-pub fn removed_version(
+pub(crate) fn removed_version(
     call: &S3Call,
     bucket: &BucketRef,
     key: &str,
@@ -32,7 +32,7 @@ pub fn removed_version(
     }))
 }
 
-pub fn explain_write<'a>(
+pub(crate) fn explain_write<'a>(
     ctx: &'a OpContext,
     call: &'a S3Call,
     removed: Option<Box<VersionRef>>,
@@ -66,7 +66,7 @@ pub fn explain_write<'a>(
     })
 }
 
-pub async fn explain_bucket_deletion(
+pub(crate) async fn explain_bucket_deletion(
     ctx: &OpContext,
     call: &S3Call,
     bucket: &BucketRef,

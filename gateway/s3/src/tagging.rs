@@ -36,7 +36,7 @@ fn tags_of(tagged: Tagged, tagging: Tagging) -> Result<Tags, WireError> {
 }
 
 /// From the XML in a browser's form.
-pub fn of_xml(tagged: Tagged, xml: &str) -> Result<Tags, WireError> {
+pub(crate) fn of_xml(tagged: Tagged, xml: &str) -> Result<Tags, WireError> {
     let xml = request_xml::plain(xml.to_owned().into())?;
     let mut reader = Deserializer::new(&xml);
     let tagging = Tagging::deserialize(&mut reader);
@@ -49,7 +49,7 @@ pub fn of_xml(tagged: Tagged, xml: &str) -> Result<Tags, WireError> {
 }
 
 /// The tags of a new bucket, read from the CreateBucket body because s3s's type lacks them.
-pub fn of_new_bucket(xml: &[u8]) -> Result<Tags, WireError> {
+pub(crate) fn of_new_bucket(xml: &[u8]) -> Result<Tags, WireError> {
     if xml.is_empty() {
         return Ok(Tags::default());
     }
@@ -97,7 +97,7 @@ pub async fn put_object_tagging(
     }))
 }
 
-pub async fn delete_object_tagging(
+pub(crate) async fn delete_object_tagging(
     ctx: &OpContext,
     call: &S3Call,
     input: DeleteObjectTaggingInput,
@@ -138,7 +138,7 @@ pub async fn put_bucket_tagging(
     Ok(S3Response::new(PutBucketTaggingOutput::default()))
 }
 
-pub async fn delete_bucket_tagging(
+pub(crate) async fn delete_bucket_tagging(
     ctx: &OpContext,
     call: &S3Call,
     input: DeleteBucketTaggingInput,

@@ -105,7 +105,7 @@ empty! {
         "AccelerateConfiguration";
 }
 
-pub async fn get_bucket_request_payment(
+pub(crate) async fn get_bucket_request_payment(
     ctx: &OpContext,
     call: &S3Call,
     input: GetBucketRequestPaymentInput,

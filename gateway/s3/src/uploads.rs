@@ -27,7 +27,7 @@ use super::snapshot_errors::{explain_write, removed_version};
 use super::xml::Document;
 
 /// Adds the headers that report when a lifecycle rule will abort the upload.
-fn tell_abort(out: &mut HeaderMap, abort: Option<&Abort>) {
+fn add_abort_headers(out: &mut HeaderMap, abort: Option<&Abort>) {
     if let Some(abort) = abort {
         header(
             out,
@@ -57,7 +57,7 @@ pub async fn create_multipart_upload(
         kind: headers::checksum_kind(call),
     };
     let conditions = conditions::for_new_upload(call)?;
-    let reply = ops::create_multipart_upload_if(ctx, &call.caller, request, &conditions).await?;
+    let reply = ops::create_multipart_upload(ctx, &call.caller, request, &conditions).await?;
     let mut document = Document::new("InitiateMultipartUploadResult");
     document.element("Bucket", input.bucket);
     document.element("Key", input.key);
@@ -68,8 +68,8 @@ pub async fn create_multipart_upload(
         header(&mut out, "x-amz-checksum-algorithm", algorithm.name());
         header(&mut out, "x-amz-checksum-type", kind.name());
     }
-    encryption::tell_writer(&mut out, reply.guard.as_ref(), call);
-    tell_abort(&mut out, reply.abort.as_ref());
+    encryption::add_write_headers(&mut out, reply.guard.as_ref(), call);
+    add_abort_headers(&mut out, reply.abort.as_ref());
     let output = CreateMultipartUploadOutput::default();
     Ok(S3Response::with_headers(output, out))
 }
@@ -89,13 +89,13 @@ pub async fn upload_part(
         customer_key: stated.customer().cloned(),
         payload: call.take_payload(),
     };
-    let reply = ops::upload_part_with(ctx, &call.caller, request, &stated).await?;
+    let reply = ops::upload_part(ctx, &call.caller, request, &stated).await?;
     let mut out = HeaderMap::with_capacity(4);
     if let Ok(etag) = etag::quoted(&reply.etag).try_into() {
         out.insert(http::header::ETAG, etag);
     }
     headers::of_checksum(&mut out, &reply.checksum);
-    encryption::tell(&mut out, reply.guard.as_ref(), call);
+    encryption::add_headers(&mut out, reply.guard.as_ref(), call);
     Ok(S3Response::with_headers(UploadPartOutput::default(), out))
 }
 
@@ -114,10 +114,10 @@ pub async fn upload_part_copy(
         number: input.part_number,
         customer_key: stated.customer().cloned(),
     };
-    let copied = ops::upload_part_copy_with(ctx, &call.caller, request, &stated).await?;
+    let copied = ops::upload_part_copy(ctx, &call.caller, request, &stated).await?;
     let reply = &copied.reply;
     let mut document = Document::new("CopyPartResult");
-    document.moment("LastModified", reply.part.modified_ms);
+    document.timestamp("LastModified", reply.part.modified_ms);
     document.etag(&reply.part.etag);
     document.checksum(&reply.part.checksum);
     call.answer_with(document);
@@ -129,7 +129,7 @@ pub async fn upload_part_copy(
             &copied.client_id(version),
         );
     }
-    encryption::tell(&mut out, reply.part.guard.as_ref(), call);
+    encryption::add_headers(&mut out, reply.part.guard.as_ref(), call);
     let output = UploadPartCopyOutput::default();
     Ok(S3Response::with_headers(output, out))
 }
@@ -208,7 +208,7 @@ pub async fn complete_multipart_upload(
     if let Some(expiration) = &reply.expiration {
         header(&mut out, "x-amz-expiration", expiration);
     }
-    encryption::tell(&mut out, reply.guard.as_ref(), call);
+    encryption::add_headers(&mut out, reply.guard.as_ref(), call);
     let output = CompleteMultipartUploadOutput::default();
     Ok(S3Response::with_headers(output, out))
 }
@@ -260,13 +260,13 @@ pub async fn list_parts(
     }
     call.answer_with(document);
     let mut out = HeaderMap::with_capacity(2);
-    tell_abort(&mut out, reply.abort.as_ref());
+    add_abort_headers(&mut out, reply.abort.as_ref());
     Ok(S3Response::with_headers(ListPartsOutput::default(), out))
 }
 
 fn part(document: &mut Document, line: &PartLine) {
     document.number("PartNumber", line.number.into());
-    document.moment("LastModified", line.modified_ms);
+    document.timestamp("LastModified", line.modified_ms);
     document.etag(&line.etag);
     document.number("Size", line.size);
     if let Some(checksum) = &line.checksum {
@@ -322,6 +322,6 @@ fn upload(ctx: &OpContext, document: &mut Document, line: &UploadLine, naming: N
     document.identity_element(ctx, "Initiator", &line.owner);
     document.identity_element(ctx, "Owner", &line.owner);
     document.element("StorageClass", line.labels.class());
-    document.moment("Initiated", line.created_ms);
+    document.timestamp("Initiated", line.created_ms);
     checksum(document, line.checksum);
 }

@@ -46,7 +46,7 @@ impl Document {
     }
 
     /// Like `key`, but omitted if the value is `None`.
-    pub fn maybe_key(&mut self, name: &str, value: Option<impl AsRef<str>>) {
+    pub(crate) fn maybe_key(&mut self, name: &str, value: Option<impl AsRef<str>>) {
         if let Some(value) = value {
             self.key(name, value);
         }
@@ -54,7 +54,7 @@ impl Document {
 
     /// Like `element`, for a constant that needs no escaping.
     #[inline(always)]
-    pub fn constant(&mut self, name: &str, value: &'static str) {
+    pub(crate) fn constant(&mut self, name: &str, value: &'static str) {
         open(&mut self.text, name);
         self.text.push_str(value);
         close(&mut self.text, name);
@@ -79,7 +79,7 @@ impl Document {
     }
 
     /// An element with a timestamp. `ms` is in milliseconds since 1970.
-    pub fn moment(&mut self, name: &str, ms: u64) {
+    pub fn timestamp(&mut self, name: &str, ms: u64) {
         open(&mut self.text, name);
         dates::write_rfc3339(&mut self.text, ms);
         close(&mut self.text, name);
@@ -99,7 +99,7 @@ impl Document {
     }
 
     /// An `Owner` or `Initiator`, with id and display name.
-    pub fn identity_element(&mut self, ctx: &OpContext, name: &str, id: &str) {
+    pub(crate) fn identity_element(&mut self, ctx: &OpContext, name: &str, id: &str) {
         self.inside(name, |inner| inner.identity(ctx, id));
     }
 
@@ -132,7 +132,12 @@ impl Document {
     }
 
     /// An element with attributes and child elements.
-    pub fn inside_with(&mut self, name: &str, attributes: &str, fill: impl FnOnce(&mut Document)) {
+    pub(crate) fn inside_with(
+        &mut self,
+        name: &str,
+        attributes: &str,
+        fill: impl FnOnce(&mut Document),
+    ) {
         self.text.push('<');
         self.text.push_str(name);
         self.text.push(' ');
@@ -232,7 +237,7 @@ mod tests {
         document.maybe("None", None::<&str>);
         document.inside_with("C", "kind=\"c\"", |c| c.element("D", ""));
         document.etag("e\"");
-        document.moment("M", 1_445_412_480_000);
+        document.timestamp("M", 1_445_412_480_000);
         document.again(&Document::part(|part| part.number("N", u64::MAX)));
         document.number("Zero", 0);
         document.flag("Flag", true);

@@ -31,7 +31,8 @@ pub struct CredentialsFile {
     pub secret_key: Secret,
     pub s3_endpoint: String,
     pub http_endpoint: String,
-    /// The CA of `--tls auto`.
+    /// The CA of `--tls auto`. In a mirror, the file has a path relative to itself, because any one
+    /// copy may be lost. `read` resolves it.
     pub ca_cert: Option<PathBuf>,
     /// The file given by `--tls-cert`. Commands on this machine trust that exact certificate,
     /// regardless of the address that they connect to.
@@ -71,7 +72,12 @@ pub(crate) fn file_in(data_dir: &DiskPath) -> DiskPath {
 
 /// `None` when there is no such file.
 pub fn read(data_dir: impl Into<DiskPath>) -> io::Result<Option<CredentialsFile>> {
-    read_as(&data_dir.into())
+    let data_dir = data_dir.into();
+    let file: Option<CredentialsFile> = read_as(&data_dir)?;
+    Ok(file.map(|file| CredentialsFile {
+        ca_cert: file.ca_cert.map(|path| data_dir.join(path).real_path()),
+        ..file
+    }))
 }
 
 /// The setting `s3-url` at the last start, if any.
@@ -91,26 +97,17 @@ fn read_as<T: DeserializeOwned>(data_dir: &DiskPath) -> io::Result<Option<T>> {
 }
 
 /// Writes the file if its content has changed.
-pub fn write(data_dir: impl Into<DiskPath>, file: &CredentialsFile) -> io::Result<()> {
-    write_with_s3_url(&data_dir.into(), file, None)
-}
-
-pub(crate) fn write_with_s3_url(
-    data_dir: &DiskPath,
-    file: &CredentialsFile,
-    s3_url: Option<&str>,
-) -> io::Result<()> {
-    if matches!(read(data_dir), Ok(Some(there)) if there == *file)
-        && read_s3_url(data_dir).is_ok_and(|there| there.as_deref() == s3_url)
-    {
-        return Ok(());
+pub fn write(data_dir: &DiskPath, file: &CredentialsFile, s3_url: Option<&str>) -> io::Result<()> {
+    let mut ca_cert = file.ca_cert.as_deref();
+    if data_dir.is_mirrored() {
+        ca_cert = ca_cert.and(Some(Path::new("tls/ca.pem")));
     }
     let written = SerializedCredentials {
         access_key: &file.access_key,
         secret_key: file.secret_key.expose(),
         s3_endpoint: &file.s3_endpoint,
         http_endpoint: &file.http_endpoint,
-        ca_cert: file.ca_cert.as_deref(),
+        ca_cert,
         server_cert: file.server_cert.as_deref(),
         region: file.region.as_deref(),
         s3_url,
@@ -120,6 +117,9 @@ pub(crate) fn write_with_s3_url(
         toml::to_string(&written).map_err(io::Error::other)?
     );
     let path = file_in(data_dir);
+    if path.read_to_string().is_ok_and(|there| there == text) {
+        return Ok(());
+    }
     match atomic_file::write(&path, text.as_bytes(), 0o600) {
         Err(cause) if is_full(&cause) => {
             // The server must start even on a full disk. Otherwise users could not delete anything
@@ -172,7 +172,7 @@ mod tests {
             server_cert: Some("/etc/cert.pem".into()),
             region: Some("eu-central-1".into()),
         };
-        write(dir.path(), &file).unwrap();
+        write(&dir.path().into(), &file, None).unwrap();
         assert_eq!(read(dir.path()).unwrap().unwrap(), file);
         let mode = std::fs::metadata(path(dir.path()))
             .unwrap()
@@ -184,10 +184,10 @@ mod tests {
             s3_endpoint: "http://127.0.0.1:1".into(),
             ..file
         };
-        write(dir.path(), &moved).unwrap();
+        write(&dir.path().into(), &moved, None).unwrap();
         assert_eq!(read(dir.path()).unwrap().unwrap(), moved);
         for url in [Some("https://s3.example.org"), None] {
-            write_with_s3_url(&DiskPath::from(dir.path()), &moved, url).unwrap();
+            write(&DiskPath::from(dir.path()), &moved, url).unwrap();
             assert_eq!(read_s3_url(dir.path()).unwrap().as_deref(), url);
             assert_eq!(read(dir.path()).unwrap().unwrap(), moved);
         }

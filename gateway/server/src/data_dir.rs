@@ -18,7 +18,7 @@ use std::time::Duration;
 use minikv_base::env::disk::{DiskPath, MemoryDisk, RealDisk};
 use minikv_base::env::{Env, memory};
 use minikv_config::drives::{DATA_DIR_ON_DRIVE, expand_with_home, is_in_use, names_drives};
-use minikv_config::{ConfigError, Environment, LoadedConfig, ServerRole};
+use minikv_config::{ConfigError, Environment, ServerRole, ServerSettings};
 pub use minikv_storage::mirror::MirrorError;
 use minikv_storage::mirror::{MirrorOptions, MirroredDisk};
 
@@ -166,7 +166,7 @@ pub struct DataDir {
 
 impl DataDir {
     /// The data directory of a server.
-    pub async fn of_server(loaded: &LoadedConfig) -> Result<DataDir, ServeError> {
+    pub async fn of_server(loaded: &ServerSettings) -> Result<DataDir, ServeError> {
         if !loaded.drives.hold_data_dir {
             grow::require_plain(&loaded.config)?;
             if loaded.config.role == ServerRole::Node {
@@ -294,7 +294,10 @@ fn mirror_options() -> MirrorOptions {
 }
 
 /// The new data directory on drives that have none, or `None` if it is to be mirrored.
-fn place_new(loaded: &LoadedConfig, found: &[DriveSurvey]) -> Result<Option<PathBuf>, ServeError> {
+fn place_new(
+    loaded: &ServerSettings,
+    found: &[DriveSurvey],
+) -> Result<Option<PathBuf>, ServeError> {
     let config = &loaded.config;
     let first = found.first().ok_or(MirrorError::NoDrives)?;
     let dir = first.path.join(DATA_DIR_ON_DRIVE);
@@ -375,11 +378,9 @@ mod tests {
                 panic!("the server ended: {ended:?}");
             }
             let file = credentials::read(&dir.root).unwrap().unwrap();
-            assert!(file.ca_cert.unwrap().ends_with("tls/ca.pem"));
             let mut kept = vec![
                 file.access_key.into_bytes(),
-                // `file.ca_cert` names one copy, which a change of the mirror may have removed by now.
-                dir.root.join("tls/ca.pem").read().unwrap(),
+                std::fs::read(file.ca_cert.unwrap()).unwrap(),
             ];
             for name in ["keyring.toml", "tls/ca-key.pem", "identity"] {
                 let path = dir.root.join(name);
@@ -396,6 +397,14 @@ mod tests {
                 "a file bypassed the mirror"
             );
             dir.close().await.unwrap();
+            // Each copy of the credentials works without the other drives.
+            let copies = drives.iter().map(|drive| drive.join("mirror/data"));
+            let copies = copies.filter_map(|copy| Some((credentials::read(&copy).unwrap()?, copy)));
+            let copies = Vec::from_iter(copies);
+            assert!(!copies.is_empty());
+            for (file, copy) in copies {
+                assert_eq!(file.ca_cert, Some(copy.join("tls/ca.pem")));
+            }
             kept
         })
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use minikv_base::env::{clock, task};
 use minikv_base::jobs::JobError;
-use minikv_cluster::kv::Kv;
+use minikv_cluster::kv::{Kv, SharedSecret};
 use minikv_config::{Config, ConfigError, Environment, ServerRole};
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::name::check_bucket_name;
@@ -25,8 +25,6 @@ use crate::bucket_directories::BucketDirectories;
 use crate::{ServeError, declared_file};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The row in group 0 with the digest of the file that was last applied at startup.
-const APPLIED_ROW: &str = "applied-state";
 
 #[derive(Default)]
 pub struct StartupState {
@@ -108,7 +106,7 @@ impl StartupState {
         };
         if let Some(digest) = self.digest()
             && !matches!(error, ChangeError::Kv(_))
-            && kv.secret(APPLIED_ROW).await?.value != digest
+            && kv.secret(SharedSecret::APPLIED_STATE).await?.value != digest
         {
             return Err(ConfigError::DeclaredState(format!(
                 "{error}. Correct the file, or start without it to change the store first"
@@ -172,10 +170,10 @@ impl StartupState {
             );
         }
         if let Some(digest) = self.digest() {
-            let row = kv.secret(APPLIED_ROW).await?;
+            let row = kv.secret(SharedSecret::APPLIED_STATE).await?;
             if row.value != digest {
                 // If another node's write wins, that node has applied its file too.
-                kv.set_secret(APPLIED_ROW, row.revision, digest.into())
+                kv.set_secret(SharedSecret::APPLIED_STATE, row.revision, digest.into())
                     .await?;
             }
         }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use minikv_base::env::disk::{DiskPath, is_system_entry};
 use minikv_base::env::task;
 use minikv_config::drives::DATA_DIR_ON_DRIVE;
-use minikv_config::{ConfigError, LoadedConfig};
+use minikv_config::{ConfigError, ServerSettings};
 use minikv_node::drives::plan::scheme::why_not;
 use minikv_node::drives::plan::topology::Topology;
 use minikv_node::drives::{SchemeChoice, paths_in_use};
@@ -126,7 +126,7 @@ pub(crate) fn require_unused(
 }
 
 /// Rejects a parity that nodes with these numbers of drives cannot hold.
-pub(crate) fn check_parity(loaded: &LoadedConfig, per_node: &[usize]) -> Result<(), ConfigError> {
+pub(crate) fn check_parity(loaded: &ServerSettings, per_node: &[usize]) -> Result<(), ConfigError> {
     let parity = loaded.config.parity as usize;
     let Some(most) = per_node.iter().copied().max().filter(|_| parity > 0) else {
         return Ok(());
@@ -148,7 +148,10 @@ pub(crate) fn check_parity(loaded: &LoadedConfig, per_node: &[usize]) -> Result<
 }
 
 /// Like `check_parity`, for a single node, which may also have drives that were added at run time.
-pub(crate) fn check_parity_alone(loaded: &LoadedConfig, dir: &DiskPath) -> Result<(), ServeError> {
+pub(crate) fn check_parity_alone(
+    loaded: &ServerSettings,
+    dir: &DiskPath,
+) -> Result<(), ServeError> {
     if loaded.config.parity == 0 {
         return Ok(());
     }

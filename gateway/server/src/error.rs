@@ -96,7 +96,7 @@ impl ServeError {
     }
 
     /// A failure to open the data directory.
-    pub fn of_start(error: StartError, data_dir: &Path) -> ServeError {
+    pub(crate) fn of_start(error: StartError, data_dir: &Path) -> ServeError {
         match error {
             StartError::InUse { dir } => ServeError::InUse {
                 dir,

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use minikv_base::env::disk::{DirEntry, Disk, RealDisk};
-use minikv_config::{Config, Engine, LoadedConfig, ServerRole};
+use minikv_config::{Config, Engine, ServerRole, ServerSettings};
 use minikv_node::drives::TRIAL_MARKER;
 use minikv_storage::mirror::{MirrorError, UNFINISHED_MIRROR, convert_to_mirror};
 
@@ -50,7 +50,7 @@ pub(crate) fn is_own_entry(dir: &Path, entry: &DirEntry) -> bool {
 
 /// Converts `dir`, which is one of the drives in `found`.
 pub(crate) async fn into_mirror(
-    loaded: &LoadedConfig,
+    loaded: &ServerSettings,
     dir: &Path,
     found: &[DriveSurvey],
 ) -> Result<(), ServeError> {

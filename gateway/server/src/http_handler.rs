@@ -1,14 +1,13 @@
 //! Builds the handler of the HTTP port: the admin and key-value APIs, the console and the demo.
 
-use std::sync::Arc;
 use std::time::Instant;
 
+use minikv_admin::access::Gate;
+use minikv_admin::bearer::Tokens;
+use minikv_admin::console::Console;
+use minikv_admin::demo::Demo;
 use minikv_admin::grpc;
-use minikv_admin::http::access::Gate;
-use minikv_admin::http::bearer::Tokens;
-use minikv_admin::http::console::Console;
-use minikv_admin::http::demo::Demo;
-use minikv_admin::http::{HttpState, router};
+use minikv_admin::{HttpServices, HttpState, router};
 use minikv_config::users::DEMO_TENANT;
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::origin::Address;
@@ -31,7 +30,7 @@ pub(crate) async fn build(
     let (config, operations) = (store.config(), services.operations());
     let tokens = Tokens::of(&services.root.access_key, &services.root.secret_key);
     let admission = services.admission.clone();
-    let state = Arc::new(HttpState {
+    let state = HttpState::new(HttpServices {
         probes: store.probes.clone(),
         metrics: services.metrics.clone(),
         s3_in_flight: Box::new(move || admission.in_flight()),

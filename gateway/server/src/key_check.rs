@@ -11,25 +11,30 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_admin::http::backups::KEY_CHECK_JOB;
+use minikv_admin::backups::KEY_CHECK_JOB;
 use minikv_base::env::clock;
 use minikv_base::jobs::{Job, JobError};
+use minikv_base::types::SharedSecret;
 use minikv_cluster::kv::{Kv, KvError};
 use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::encryption::stored_ring::StoredRing;
+use minikv_model::object::text::{self, Syntax};
 use minikv_service::ops::OpContext;
 use minikv_service::ops::missing_keys::{self, SearchDepth};
-
-/// The IDs in hexadecimal, one per line.
-const ROW: &str = "master-key-ids";
 
 const TICK: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a check is at least this many times as long as the check.
 const REST_FACTOR: u32 = 20;
 
+/// The result of a completed check. An error names a missing key.
+type Finding = Result<(), JobError>;
+
 /// `is_named`: the ring is this server's own file, so other servers may use keys that it lacks.
 pub(crate) async fn run(kv: Kv, ops: OpContext, is_gateway: bool, is_named: bool) {
     let job = kv.jobs().register(KEY_CHECK_JOB);
+    // A search that fails says nothing about the ring, so backups ignore this scope.
+    let searches = kv.jobs().register_for(KEY_CHECK_JOB, "search");
     loop {
         let (ring, began, idle_at) = (ops.ring(), clock::now(), kv.idle_directory());
         // A gateway cannot read the row.
@@ -38,7 +43,10 @@ pub(crate) async fn run(kv: Kv, ops: OpContext, is_gateway: bool, is_named: bool
         } else {
             check(&kv, &ring, &job).await
         };
-        let has_failed = job.report(result).is_none();
+        let has_failed = searches
+            .report(result)
+            .and_then(|found| job.report(found))
+            .is_none();
         let (ended, pause) = (clock::now(), began.elapsed() * REST_FACTOR);
         while Arc::ptr_eq(&ring, &ops.ring()) {
             let is_idle = || idle_at.is_some() && idle_at == kv.idle_directory();
@@ -56,7 +64,7 @@ pub(crate) async fn run(kv: Kv, ops: OpContext, is_gateway: bool, is_named: bool
 /// after the first write, would find nothing to search for.
 pub(crate) async fn announce(kv: &Kv, ring: &KeyRing) {
     let add = async {
-        let (own, (revision, listed)) = (ids_of(ring), read_ids(kv).await?);
+        let (own, (revision, listed)) = (ids_of(&ring.stored()), read_ids(kv).await?);
         if revision != 0 && !own.is_subset(&listed) {
             write_ids(kv, revision, &(&own | &listed)).await?;
         }
@@ -67,14 +75,20 @@ pub(crate) async fn announce(kv: &Kv, ring: &KeyRing) {
     }
 }
 
-fn ids_of(ring: &KeyRing) -> BTreeSet<String> {
-    let stored = ring.stored();
-    BTreeSet::from_iter(stored.versions().map(|version| version.id().to_string()))
+fn ids_of(ring: &StoredRing) -> BTreeSet<String> {
+    BTreeSet::from_iter(ring.versions().map(|version| version.id().to_string()))
+}
+
+/// A file that is no key ring has no keys.
+pub(crate) fn ids_in_file(file: &[u8]) -> BTreeSet<String> {
+    let text = text::read(file, Syntax::Toml).ok();
+    let ring = text.and_then(|text| StoredRing::parse(&text).ok());
+    ring.as_ref().map(ids_of).unwrap_or_default()
 }
 
 /// Also returns the row's revision, which is 0 if there is no row.
 async fn read_ids(kv: &Kv) -> Result<(u64, BTreeSet<String>), KvError> {
-    let row = kv.secret(ROW).await?;
+    let row = kv.secret(SharedSecret::KEY_IDS).await?;
     let text = String::from_utf8_lossy(&row.value);
     Ok((row.revision, text.lines().map(str::to_owned).collect()))
 }
@@ -82,44 +96,44 @@ async fn read_ids(kv: &Kv) -> Result<(u64, BTreeSet<String>), KvError> {
 /// Returns whether the row still had this revision.
 async fn write_ids(kv: &Kv, revision: u64, ids: &BTreeSet<String>) -> Result<bool, KvError> {
     let text = Vec::from_iter(ids.iter().map(String::as_str)).join("\n");
-    kv.set_secret(ROW, revision, text.into()).await
+    kv.set_secret(SharedSecret::KEY_IDS, revision, text.into())
+        .await
 }
 
-async fn check(kv: &Kv, ring: &KeyRing, job: &Job) -> Result<(), JobError> {
-    let own = ids_of(ring);
+async fn check(kv: &Kv, ring: &KeyRing, job: &Job) -> Result<Finding, KvError> {
+    let own = ids_of(&ring.stored());
     loop {
         let (revision, listed) = read_ids(kv).await?;
-        let wanted = if revision == 0 {
-            search(kv, ring, SearchDepth::All).await?;
-            own.clone()
+        let (finding, wanted) = if revision == 0 {
+            (search(kv, ring, SearchDepth::All).await?, own.clone())
         } else if !own.is_subset(&listed) {
-            &own | &listed
+            (Ok(()), &own | &listed)
         } else if let Some(id) = listed.difference(&own).next() {
             let mut search = Box::pin(search(kv, ring, SearchDepth::All));
-            if let Ok(result) = clock::timeout(TICK, &mut search).await {
-                result?;
+            let finding = if let Ok(result) = clock::timeout(TICK, &mut search).await {
+                result?
             } else {
                 job.failed(JobError::persistent(format!(
                     "the key ring lacks the master key {id}, which this store has had; searching for data that needs it"
                 )));
-                search.await?;
-            }
-            own.clone()
+                search.await?
+            };
+            (finding, own.clone())
         } else {
-            return Ok(());
+            return Ok(Ok(()));
         };
-        if write_ids(kv, revision, &wanted).await? && wanted == own {
-            return Ok(());
+        if finding.is_err() || (write_ids(kv, revision, &wanted).await? && wanted == own) {
+            return Ok(finding);
         }
     }
 }
 
-async fn search(kv: &Kv, ring: &KeyRing, depth: SearchDepth) -> Result<(), JobError> {
-    match missing_keys::find(kv, ring, depth).await? {
+async fn search(kv: &Kv, ring: &KeyRing, depth: SearchDepth) -> Result<Finding, KvError> {
+    Ok(match missing_keys::find(kv, &ring.stored(), depth).await? {
         None => Ok(()),
         Some((id, what)) => Err(JobError::persistent(format!(
             "{what} cannot be decrypted, because the key ring lacks the master key {id}; put this \
              store's newest key ring back or, if the key is lost, delete the data that needs it"
         ))),
-    }
+    })
 }

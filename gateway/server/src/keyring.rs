@@ -14,14 +14,15 @@
 //!
 //! Elsewhere: a ring that lacks a key at startup (`key_check`).
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::env::disk::DiskPath;
+use minikv_base::env::host;
 use minikv_base::jobs::JobError;
 use minikv_config::text_file;
 use minikv_model::object::encryption::keys::MasterKey;
@@ -30,7 +31,7 @@ use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_model::object::text::{self, Syntax};
 use minikv_node::drives::KEY_RING_REQUIRED;
 use minikv_service::ops::{OpContext, random_key};
-use rustix::fs::FlockOperation;
+use rustix::fs::{FlockOperation, StatVfsMountFlags};
 
 use super::kms::Kms;
 use super::kms::change::RingChangeError;
@@ -61,6 +62,10 @@ pub enum KeyringError {
          set `keyring` if it is stored elsewhere. To accept the loss, create a new one: minikv key add {FIRST_KEY} --keyring {0}"
     )]
     Lost(PathBuf),
+    #[error(
+        "other users have access to the key ring {0}; run chmod 600 on it, or chmod 640 if root owns it"
+    )]
+    Exposed(PathBuf),
     #[error("the key ring {path}: {cause}")]
     Bad {
         path: PathBuf,
@@ -103,6 +108,29 @@ pub fn check(named: Option<&Path>) -> Result<(), KeyringError> {
         }
         _ => Ok(()),
     }
+}
+
+/// Fails if other users have access to the configured ring. As for PostgreSQL's key file, root may
+/// let a group read it.
+pub(crate) fn require_private(named: Option<&Path>) -> Result<(), KeyringError> {
+    let Some(path) = self::named(named) else {
+        return Ok(());
+    };
+    let found = std::fs::metadata(path).map_err(|cause| io_error(&path.into(), cause))?;
+    let is_read_only =
+        || rustix::fs::statvfs(path).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY));
+    let forbidden = match (host::is_container(), found.uid()) {
+        // A mounted secret has mode 0644 or 0444 by default, and is hidden from the host's users.
+        (true, _) if is_read_only() => 0,
+        // Kubernetes gives the pod's `fsGroup` access to every file of a volume.
+        (true, _) => 0o007,
+        (false, 0) => 0o037,
+        (false, _) => 0o077,
+    };
+    if found.is_file() && found.mode() & forbidden != 0 {
+        return Err(KeyringError::Exposed(path.to_owned()));
+    }
+    Ok(())
 }
 
 /// Reads a ring that no KMS protects. `None` when there is no such file.
@@ -157,7 +185,6 @@ pub fn open(data_dir: impl Into<DiskPath>, named: Option<&Path>) -> Result<KeyRi
     let data_dir = data_dir.into();
     let file = file_in(&data_dir, named);
     if let Some(ring) = read(&file)? {
-        warn_if_open(&file.real_path());
         return Ok(ring);
     }
     require_first_start(&data_dir, named)?;
@@ -175,7 +202,9 @@ pub(crate) async fn open_stored(
     let file = file_in(data_dir, named);
     loop {
         if let Some(ring) = read_stored(&file)? {
-            warn_if_open(&file.real_path());
+            if !is_named(named) {
+                make_private(&file.real_path());
+            }
             return Ok(ring);
         }
         require_first_start(data_dir, named)?;
@@ -273,10 +302,13 @@ fn lock(file: &DiskPath) -> io::Result<Option<File>> {
     Ok(Some(dir))
 }
 
-fn warn_if_open(path: &Path) {
+/// Repairs the mode of the server's own ring, for example after it was put back from a copy.
+fn make_private(path: &Path) {
     let mode = std::fs::metadata(path).map_or(0, |found| found.mode());
-    if mode & 0o077 != 0 {
-        tracing::warn!(path = %path.display(), mode = format!("{:o}", mode & 0o777), "other users can read the key ring; run chmod 600 on it");
+    if mode & 0o077 != 0
+        && let Err(error) = std::fs::set_permissions(path, Permissions::from_mode(0o600))
+    {
+        tracing::warn!(path = %path.display(), %error, "cannot make the key ring private; run chmod 600 on it");
     }
 }
 
@@ -286,17 +318,13 @@ fn version(path: &Path) -> Option<(u64, i64, i64)> {
     Some((found.ino(), found.mtime(), found.mtime_nsec()))
 }
 
-/// Reloads the ring in the running server when the file changes.
-pub async fn watch(path: PathBuf, ops: OpContext) {
-    follow(path.into(), ops, Arc::default(), true).await;
-}
-
-/// Like [`watch`], and unlocks the keys once the KMS is available. A file that the setting `keyring`
-/// names (`is_named`) is never written.
-pub(crate) async fn follow(file: DiskPath, ops: OpContext, kms: Arc<Kms>, is_named: bool) {
+/// Reloads the ring in the running server when the file changes, and unlocks the keys once the KMS is
+/// available. A file that the setting `keyring` names (`is_named`) is never written.
+pub async fn follow(file: DiskPath, ops: OpContext, kms: Arc<Kms>, is_named: bool) {
     let job = ops.outbound().kv().jobs().register("key-ring");
     let mut stored = ops.ring().stored();
     let mut all_loaded = stored.clone();
+    let mut may_repair = !is_named;
     // The file may have changed while the start waited for the KMS. A pipe cannot be read again.
     let mut loaded = version(&file.path).filter(|_| !file.path.is_file());
     loop {
@@ -316,14 +344,14 @@ pub(crate) async fn follow(file: DiskPath, ops: OpContext, kms: Arc<Kms>, is_nam
         }
         // A failure is retried at every check, because `chmod` does not change the version.
         loaded = job
-            .report(reload(&file, is_named, &mut stored, &mut all_loaded))
+            .report(reload(&file, &mut may_repair, &mut stored, &mut all_loaded))
             .and(now);
     }
 }
 
 fn reload(
     file: &DiskPath,
-    is_named: bool,
+    may_repair: &mut bool,
     stored: &mut StoredRing,
     all_loaded: &mut StoredRing,
 ) -> Result<(), JobError> {
@@ -347,10 +375,12 @@ fn reload(
             file.display()
         ))
     };
-    // The ring of another store must not get this store's keys.
+    // The ring of another store must not get this store's keys. Its own keys are now the newest in
+    // `all_loaded`, so a later repair would make one of them current.
     let oldest = all_loaded.versions().next().map(|version| version.id());
     let is_older_copy = oldest.is_some_and(|oldest| stored.version(oldest).is_some());
-    if is_named || !is_older_copy {
+    *may_repair &= is_older_copy;
+    if !*may_repair {
         return Err(lost(
             "put the key back, or restart if you removed it on purpose",
         ));

@@ -55,7 +55,7 @@ use data_dir::DataDir;
 pub use error::ServeError;
 use futures::future::BoxFuture;
 use kms::Kms;
-use minikv_config::{LoadedConfig, ServerRole, ServerSettings, weak_root};
+use minikv_config::{ServerRole, ServerSettings, weak_root};
 pub use minikv_listener::{
     admission, body, connection, http_port, listener, logging, measure, s3_port, shutdown, socket,
     timeouts,
@@ -118,6 +118,7 @@ async fn start_and_serve(
     let (mut process, mut inputs) = Process::start(&loaded, ready, read_again)?;
     providers::check(&loaded.providers)?;
     keyring::check(config.keyring.as_deref())?;
+    keyring::require_private(config.keyring.as_deref())?;
     let kms = Kms::new(loaded.kms.clone())?;
     // Read before anything is started, so that a wrong path is reported immediately.
     let certificate = Certificate::from_files(config)?;
@@ -127,7 +128,7 @@ async fn start_and_serve(
     let sockets = Sockets::bind(config).await?;
     let data_dir = match opened.take() {
         Some(given) => given,
-        None if loaded.added.temporary => DataDir::in_memory(&config.data_dir),
+        None if loaded.config.temporary => DataDir::in_memory(&config.data_dir),
         None => DataDir::of_server(&loaded).await?,
     };
     let data_dir = &*opened.insert(data_dir);
@@ -172,7 +173,7 @@ async fn start_and_serve(
 
 /// Returns `None` for a single node.
 async fn join_cluster(
-    loaded: &LoadedConfig,
+    loaded: &ServerSettings,
     port: &Port<'_>,
     data_dir: &DataDir,
 ) -> Result<Option<ClusterNode>, ServeError> {
@@ -180,7 +181,7 @@ async fn join_cluster(
     if config.role == ServerRole::Node {
         removed::reuse_volumes(loaded, &data_dir.root, port.tls.is_some()).await?;
     }
-    let member = membership::of_in(loaded, port, &data_dir.root)
+    let member = membership::of(loaded, port, &data_dir.root)
         .await
         .map_err(|error| ServeError::of_member(error, &config.data_dir))?;
     let Some(member) = member else {
@@ -203,7 +204,7 @@ async fn serve(
     inputs: OperatorInputs,
 ) -> Result<(), ServeError> {
     let config = store.config();
-    if store.loaded.added.trial {
+    if store.loaded.config.trial {
         trial::mark(&store.data_dir.root)?;
     }
     let mut certificate = certificate.or_local_authority(config, &store.data_dir.root)?;

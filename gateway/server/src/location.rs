@@ -4,10 +4,14 @@
 //! lists every folder of its drives as a bucket, unless the name begins with a dot. It sees no objects in
 //! minikv's files, so `mc rb` deletes the folder without `--force`.
 //!
+//! A file system that loses its contents is not rejected, because tests and dev containers use one on
+//! purpose. Such a store is never reported as healthy.
+//!
 //! Always true: a store that already exists is never rejected.
 //!
 //! Elsewhere: finding unmounted disks (`mounts`), rejecting MinIO's drives themselves (`minikv_config::minio`).
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -40,8 +44,9 @@ pub fn require_safe_for_new(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Logs the directories of a running node that MinIO can delete, and returns the first warning.
-pub(crate) fn warn_about_minio(node: &Node, data_dir: &DiskPath) -> Option<String> {
+/// Logs the directories of a running node that are in danger. Returns the first warning of each kind,
+/// with the name of its health check.
+pub(crate) fn warnings(node: &Node, data_dir: &DiskPath) -> Vec<(&'static str, String)> {
     // A drive that is offline may hang.
     let drives = node.drives().metrics().drives.into_iter();
     let online = drives.filter(|(_, drive)| drive.offline.is_empty());
@@ -49,12 +54,36 @@ pub(crate) fn warn_about_minio(node: &Node, data_dir: &DiskPath) -> Option<Strin
     let dirs = plain
         .into_iter()
         .chain(online.map(|(_, drive)| drive.path.into()));
-    let warnings =
-        Vec::from_iter(dirs.filter_map(|dir| Some(danger(&dir, &minio_drive_above(&dir)?))));
-    for warning in &warnings {
-        tracing::warn!("{warning}");
+    // The tests must also pass where the temporary directory is such a file system.
+    let is_checked = std::env::var_os("MINIKV_TEST_ANY_FILE_SYSTEM").is_none_or(|it| it.is_empty());
+    let mut first = BTreeMap::new();
+    for dir in dirs {
+        let of_minio = minio_drive_above(&dir).map(|drive| ("location", danger(&dir, &drive)));
+        let volatile = volatile_file_system(&dir).filter(|_| is_checked);
+        for (check, warning) in of_minio
+            .into_iter()
+            .chain(volatile.map(|why| ("volatile", why)))
+        {
+            tracing::warn!("{warning}");
+            first.entry(check).or_insert(warning);
+        }
     }
-    warnings.into_iter().next()
+    first.into_iter().collect()
+}
+
+/// Says when the directory's file system loses its contents, if it does.
+pub fn volatile_file_system(dir: &Path) -> Option<String> {
+    // The magic numbers of statfs(2).
+    let (name, when) = match rustix::fs::statfs(dir).ok()?.f_type as u64 & 0xFFFF_FFFF {
+        0x0102_1994 => ("tmpfs", "at a reboot"),
+        0x8584_58F6 => ("ramfs", "at a reboot"),
+        0x794C_7630 => ("overlayfs", "with its container"),
+        _ => return None,
+    };
+    Some(format!(
+        "{} is on {name}: its data is lost {when}",
+        dir.display()
+    ))
 }
 
 fn danger(dir: &Path, drive: &Path) -> String {

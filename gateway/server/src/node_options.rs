@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use minikv_base::env::memory;
 use minikv_cluster::kv::Credentials;
-use minikv_config::{Engine, Fsync, LoadedConfig, SettingOrigin};
+use minikv_config::{Engine, Fsync, ServerSettings, SettingOrigin};
 use minikv_node::{EngineKind, FsyncPolicy, NodeOptions};
 use minikv_service::store::lifecycle::LifecycleEvaluator;
 
-use crate::location;
 use crate::resources::fitted;
+use crate::{key_check, keyring, location};
 
 /// With fewer bytes in flight to the log, too few writes would share an fsync.
 const MIN_WINDOW_BYTES: usize = 8 << 20;
 
-pub fn node_options(loaded: &LoadedConfig) -> NodeOptions {
+pub fn node_options(loaded: &ServerSettings) -> NodeOptions {
     let config = &loaded.config;
     let mut options = NodeOptions::new(&config.data_dir);
     options.engine = match config.engine {
@@ -47,6 +47,9 @@ pub fn node_options(loaded: &LoadedConfig) -> NodeOptions {
     };
     options.drives.paths.clone_from(&loaded.drives.paths);
     options.drives.check_location = Some(location::require_safe_for_new);
+    if !keyring::is_named(config.keyring.as_deref()) {
+        options.drives.key_ids = Some(key_check::ids_in_file);
+    }
     let has_parity = config.parity > 0 && !loaded.drives.paths.is_empty();
     options.drives.parity = has_parity.then_some(config.parity as usize);
     let store = &config.store;

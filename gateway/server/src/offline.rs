@@ -18,9 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use minikv_admin::http::health::Probes;
+use minikv_admin::health::Probes;
 use minikv_base::env::Env;
 use minikv_base::env::disk::{DirLock, DiskPath, MemoryDisk, RealDisk};
+use minikv_base::ids::GroupId;
 use minikv_cluster::kv::Credentials;
 use minikv_config::{Config, ServerSettings};
 use minikv_listener::endpoint::Endpoint;
@@ -50,11 +51,6 @@ pub enum OfflineServerError {
     NoStore(String),
     #[error("{dir} is served by a running minikv{}", holder.map_or_else(String::new, |pid| format!(" (process {pid})")))]
     Running { dir: String, holder: Option<u32> },
-    #[error(
-        "this node has no copy of groups {}, which store part of every bucket on other nodes",
-        list_groups(.0)
-    )]
-    Partial(Vec<u16>),
     #[error("this node cannot be read without the others: {0}")]
     NeedsOthers(RecoveryRefused),
     #[error(transparent)]
@@ -63,28 +59,38 @@ pub enum OfflineServerError {
     Serve(Box<ServeError>),
 }
 
-fn list_groups(groups: &[u16]) -> String {
-    let groups: Vec<String> = groups.iter().map(u16::to_string).collect();
-    groups.join(", ")
-}
-
 impl From<ServeError> for OfflineServerError {
     fn from(error: ServeError) -> OfflineServerError {
         OfflineServerError::Serve(Box::new(error))
     }
 }
 
+pub enum OfflineAccess {
+    /// The whole store, over S3.
+    Whole {
+        address: SocketAddr,
+        root: Credentials,
+        _stopper: Stopper,
+    },
+    Partial(PartialStore),
+}
+
+/// A cluster node that lacks some groups. S3 needs them all, so its replicas are read directly.
+pub struct PartialStore {
+    pub node: Arc<Node>,
+    pub ring: KeyRing,
+    pub missing: Vec<GroupId>,
+}
+
 /// Serves until it is dropped.
 pub struct OfflineServer {
-    pub address: SocketAddr,
-    pub root: Credentials,
+    pub access: OfflineAccess,
     /// The node belongs to a cluster, which may have continued without it.
     pub has_peers: bool,
     /// Groups that lost requests because of damage.
     pub losses: Vec<Recovery>,
     /// Why encrypted objects cannot be read, if the KMS did not provide their keys.
     pub kms_error: Option<String>,
-    _stopper: Stopper,
     _lock: Option<Box<dyn DirLock>>,
 }
 
@@ -132,7 +138,7 @@ pub fn serve(loaded: &ServerSettings) -> BoxFuture<'_, Result<OfflineServer, Off
         options.drives.paths = drives;
         options.drives.read_only = Some(Arc::new(RealDisk));
         if let Some(member) =
-            membership::stored_in(loaded, &stored, &data_dir).map_err(ServeError::Member)?
+            membership::stored(loaded, &stored, &data_dir).map_err(ServeError::Member)?
         {
             options.cluster = Some(member.how);
             options.presence = member.presence;
@@ -148,8 +154,9 @@ pub fn serve(loaded: &ServerSettings) -> BoxFuture<'_, Result<OfflineServer, Off
         }
         let mut node = started.map_err(ServeError::Start)?;
         let has_peers = !node.other_nodes().is_empty();
+        let mut missing = Vec::new();
         if has_peers {
-            give_up_others(&node).await?;
+            missing = give_up_others(&node).await?;
         } else if options.cluster.is_none() {
             let groups = node.status().await.groups.into_iter();
             let damaged: Vec<_> = groups.filter(|group| !group.ready).collect();
@@ -162,14 +169,21 @@ pub fn serve(loaded: &ServerSettings) -> BoxFuture<'_, Result<OfflineServer, Off
             }
         }
         let kms = Kms::new(loaded.kms.clone()).map_err(ServeError::Config)?;
-        let (address, root, stopper) = listen(node, &loaded.config, &data_dir, &kms).await?;
+        let ring = key_ring(&loaded.config, &data_dir, &kms).await?;
+        let access = if missing.is_empty() {
+            listen(node, ring).await?
+        } else {
+            OfflineAccess::Partial(PartialStore {
+                node,
+                ring,
+                missing,
+            })
+        };
         Ok(OfflineServer {
-            address,
-            root,
+            access,
             has_peers,
             losses,
             kms_error: kms.unlock_error(),
-            _stopper: stopper,
             _lock: lock,
         })
     })
@@ -202,18 +216,22 @@ fn keep_servers_out(dir: &DiskPath) -> Result<Option<Box<dyn DirLock>>, OfflineS
     }
 }
 
-async fn give_up_others(node: &Node) -> Result<(), OfflineServerError> {
+/// Returns the groups that cannot be read.
+async fn give_up_others(node: &Node) -> Result<Vec<GroupId>, OfflineServerError> {
     let others = node.other_nodes();
     let given_up = async {
         let plan = node.plan_recovery(&others).await?;
         node.give_up_nodes(&others, plan.incarnation).await
     };
-    match given_up.await {
+    let missing = match given_up.await {
         // In a two-node cluster, either node has all the data.
-        Ok(_) | Err(RecoveryRefused::HasMajority) => Ok(()),
-        Err(RecoveryRefused::NoCopy { groups }) => Err(OfflineServerError::Partial(groups)),
-        Err(refused) => Err(OfflineServerError::NeedsOthers(refused)),
-    }
+        Ok(_) | Err(RecoveryRefused::HasMajority) => Ok(Vec::new()),
+        Err(RecoveryRefused::NoCopy { .. } | RecoveryRefused::Unusable { .. }) => {
+            node.take_over_own_groups().await
+        }
+        Err(refused) => Err(refused),
+    };
+    missing.map_err(OfflineServerError::NeedsOthers)
 }
 
 /// The key ring for reading a backup: the file that the settings name, or else the backup's own.
@@ -245,16 +263,14 @@ async fn unlock(kms: &Kms, stored: Option<StoredRing>) -> Result<KeyRing, ServeE
     }
 }
 
-async fn listen(
-    node: Arc<Node>,
-    given: &Config,
-    data_dir: &DiskPath,
-    kms: &Kms,
-) -> Result<(SocketAddr, Credentials, Stopper), ServeError> {
-    let root = node.kv().root_credentials().await?;
+async fn key_ring(given: &Config, data_dir: &DiskPath, kms: &Kms) -> Result<KeyRing, ServeError> {
     keyring::check(given.keyring.as_deref())?;
     let stored = keyring::read_stored(&keyring::file_in(data_dir, given.keyring.as_deref()))?;
-    let ring = unlock(kms, stored).await?;
+    unlock(kms, stored).await
+}
+
+async fn listen(node: Arc<Node>, ring: KeyRing) -> Result<OfflineAccess, ServeError> {
+    let root = node.kv().root_credentials().await?;
     let cannot = |cause| ServeError::Io {
         what: "cannot listen on this machine".to_owned(),
         cause,
@@ -268,5 +284,9 @@ async fn listen(
     let port = S3Port::new(&config, kv, &root, ring, admission, Arc::default(), probes);
     let (stopper, stop) = stopper();
     Endpoint::new(socket, &config.limits, None, stop).serve_s3(port);
-    Ok((address, root, stopper))
+    Ok(OfflineAccess::Whole {
+        address,
+        root,
+        _stopper: stopper,
+    })
 }

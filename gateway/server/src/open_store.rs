@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{Either, pending};
-use minikv_admin::http::health::Probes;
+use minikv_admin::health::Probes;
 use minikv_base::env::disk::DiskPath;
 use minikv_base::env::task::race;
 use minikv_cluster::kv::Credentials;
@@ -37,13 +37,13 @@ impl<'a> OpenStore<'a> {
     ) -> Result<OpenStore<'a>, ServeError> {
         let node = start_node(loaded, cluster.as_ref(), data_dir).await?;
         if let Some(cluster) = &cluster {
-            cluster.open_in(&node, &loaded.config, data_dir.root.clone());
+            cluster.open(&node, &loaded.config, data_dir.root.clone());
         }
         let mut probes = Probes::new(node.clone());
         probes.initial_nodes =
             std::collections::BTreeSet::from_iter(&loaded.config.initial_nodes).len();
-        if loaded.config.role == ServerRole::Node && !loaded.added.temporary {
-            probes.location_warning = location::warn_about_minio(&node, &data_dir.root);
+        if loaded.config.role == ServerRole::Node && !loaded.config.temporary {
+            probes.location_warnings = location::warnings(&node, &data_dir.root);
         }
         Ok(OpenStore {
             loaded,
@@ -64,13 +64,13 @@ impl<'a> OpenStore<'a> {
     }
 
     /// Whether the key ring is replicated by the cluster rather than kept in one file.
-    pub fn shares_key_ring(&self) -> bool {
+    pub(crate) fn shares_key_ring(&self) -> bool {
         self.cluster.is_some() && !keyring::is_named(self.config().keyring.as_deref())
     }
 
     /// Reads the root credentials. In a cluster this waits for a majority, and serves health checks
     /// meanwhile. Returns `None` if a signal ends the wait.
-    pub async fn wait_until_available(
+    pub(crate) async fn wait_until_available(
         &self,
         mut sockets: Sockets,
         tls: Option<Tls>,
@@ -79,10 +79,10 @@ impl<'a> OpenStore<'a> {
         let Some(cluster) = &self.cluster else {
             return Ok(Some((sockets, self.node.kv().root_credentials().await?)));
         };
-        cluster.check_is_not_old_copy(&self.node)?;
+        cluster.check_is_not_old_copy(&self.node, &self.data_dir.root)?;
         let ports = [sockets.s3, sockets.http];
         let majority =
-            waiting::for_majority_in(&self.probes, ports, self.config(), &self.data_dir.root, tls);
+            waiting::for_majority(&self.probes, ports, self.config(), &self.data_dir.root, tls);
         let rejection = self.rejection();
         let (ports, root) = match process.until_signal(race(majority, rejection)).await {
             Err(_signal) => return Ok(None),
@@ -135,11 +135,7 @@ impl<'a> OpenStore<'a> {
                 .cluster
                 .as_ref()
                 .filter(|cluster| !cluster.is_gateway());
-            if member.is_some_and(|member| member.network.is_removed())
-                || refused
-                    .as_ref()
-                    .is_some_and(|why| why.starts_with(&removed::statement(id)))
-            {
+            if member.is_some_and(|member| member.network.is_removed()) || self.node.is_removed() {
                 return removed::error(id, self.config());
             }
             if let Some(why) = refused {
@@ -174,11 +170,11 @@ async fn start_node(
     let env = match cluster {
         Some(cluster) => {
             cluster.set(&mut options);
-            cluster.env_on(data_dir.root.disk.clone())
+            cluster.env(data_dir.root.disk.clone())
         }
         None => data_dir.env(),
     };
-    let node = if loaded.added.trial {
+    let node = if loaded.config.trial {
         Node::start_trial(env, options).await
     } else {
         Node::start(env, options).await

@@ -5,7 +5,7 @@ use std::time::Instant;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either};
 use minikv_base::env::task::race;
-use minikv_config::LoadedConfig;
+use minikv_config::ServerSettings;
 
 use crate::banner::Ready;
 use crate::bucket_directories::BucketDirectories;
@@ -29,7 +29,7 @@ pub(crate) struct OperatorInputs {
 }
 
 impl OperatorInputs {
-    pub fn add_directories(&mut self, directories: BucketDirectories) {
+    pub(crate) fn add_directories(&mut self, directories: BucketDirectories) {
         if !directories.new.is_empty() || !directories.old.is_empty() {
             self.declared
                 .get_or_insert_default()
@@ -41,7 +41,7 @@ impl OperatorInputs {
 impl Process {
     /// Starts logging, and catches signals from now on.
     pub fn start(
-        loaded: &LoadedConfig,
+        loaded: &ServerSettings,
         ready: Ready,
         read_again: ReadAgain,
     ) -> Result<(Process, OperatorInputs), ServeError> {

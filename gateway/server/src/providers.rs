@@ -40,8 +40,8 @@ pub fn check(providers: &[ProviderDefinition]) -> Result<(), ServeError> {
         .try_for_each(|provider| settings::check(provider).map_err(|why| rejected(provider, &why)))
 }
 
-/// A failure of the store is only logged: the node must start, for example so that its cluster can
-/// be upgraded or its data recovered.
+/// A failure of the store is retried in the background: the node must start, for example so that
+/// its cluster can be upgraded or its data recovered.
 pub async fn store(
     ctx: &OpContext,
     providers: &[ProviderDefinition],
@@ -54,19 +54,21 @@ pub async fn store(
         names: providers.iter().map(|one| one.name.clone()).collect(),
     };
     // First, so that a peer that starts now does not disable the providers that follow.
-    let applied = variables.apply().await;
+    let mut applied = variables.apply().await;
+    let mut unstored = Vec::new();
     for provider in providers {
         match ctx.federation().define(provider, true).await {
             Ok(()) => {}
-            Err(ChangeError::Kv(error)) => {
-                tracing::error!(provider = provider.name, %error, "MINIO_IDENTITY_* was not applied; fix the cause and restart this node");
+            Err(error @ ChangeError::Kv(_)) => {
+                unstored.push(provider.clone());
+                applied = Err(error);
             }
             Err(error) => return Err(rejected(provider, &error.to_string())),
         }
     }
     if let Err(error) = applied {
-        tracing::warn!(%error, "cannot check for identity providers whose variables were removed; retrying in the background");
-        task::spawn(variables.retry());
+        tracing::warn!(%error, "cannot apply the MINIO_IDENTITY_* variables; retrying in the background");
+        task::spawn(variables.retry(unstored));
     }
     Ok(())
 }
@@ -85,11 +87,14 @@ fn row_of(node: u64) -> String {
 }
 
 impl NodeVariables {
-    async fn retry(self) {
+    async fn retry(self, unstored: Vec<ProviderDefinition>) {
         let job = self.kv.jobs().register("identity-variables");
         loop {
             clock::sleep(RETRY_INTERVAL).await;
-            let result = self.apply().await;
+            let mut result = self.apply().await;
+            for provider in &unstored {
+                result = result.and(self.ctx.federation().define(provider, true).await);
+            }
             if job.report(result.map_err(JobError::transient)).is_some() {
                 return;
             }

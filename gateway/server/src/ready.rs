@@ -4,10 +4,10 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use minikv_admin::http::health::TRIAL;
+use minikv_admin::health::TRIAL;
 use minikv_cluster::kv::Credentials;
+use minikv_config::Config;
 use minikv_config::Secret;
-use minikv_config::added::AddedSettings;
 
 use crate::banner::{Banner, BannerDrive, Ready, TEMPORARY, UNOPTIMIZED};
 use crate::credentials::{self, CredentialsFile};
@@ -48,7 +48,7 @@ pub(crate) async fn complete_first_start(
     if is_founder && !path.try_exists().map_err(cannot)? {
         services.s3_port.make_first_bucket(root).await;
     }
-    credentials::write_with_s3_url(data_dir, &file, config.s3_url.as_deref()).map_err(cannot)
+    credentials::write(data_dir, &file, config.s3_url.as_deref()).map_err(cannot)
 }
 
 /// Makes a path absolute, because it is read by commands that run in other working directories.
@@ -98,18 +98,18 @@ pub(crate) async fn announce(
             .is_ok_and(|found| found.is_some()),
         took: started.elapsed(),
     };
-    print(&banner, root, ready, &store.loaded.added);
+    print(&banner, root, ready, &store.loaded.config);
     service_manager::ready(&format!("serving S3 at {}", banner.s3));
 }
 
-fn print(banner: &Banner<'_>, root: &Credentials, ready: Ready, added: &AddedSettings) {
-    let (mut text, mut json) = if added.temporary {
+fn print(banner: &Banner<'_>, root: &Credentials, ready: Ready, config: &Config) {
+    let (mut text, mut json) = if config.temporary {
         tracing::warn!("{TEMPORARY}");
         banner.for_temporary_server(&root.secret_key)
     } else {
         (banner.text(), banner.json())
     };
-    if added.trial {
+    if config.trial {
         tracing::warn!("{TRIAL}");
         text.push_str(&format!("\n  WARNING  {TRIAL}\n"));
         json["trial"] = true.into();

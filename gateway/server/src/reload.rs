@@ -9,9 +9,6 @@
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
-use minikv_config::added::AddedSettings;
-use minikv_config::settings::settings;
-use minikv_config::values::SettingValues;
 use minikv_config::{Config, ConfigError, ServerSettings};
 use rustix::process::{Signal as Number, getpid, kill_process};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -47,7 +44,6 @@ pub struct Reloader {
     pub read_again: ReadAgain,
     /// The settings at startup.
     pub config: Config,
-    pub added: AddedSettings,
     pub users: Users,
     /// Triggers a reload of the certificate files.
     pub certificate: Arc<Notify>,
@@ -80,8 +76,7 @@ impl Reloader {
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
-        let mut changed = changed(&self.config, &loaded.config);
-        changed.extend(self.added.differences(&loaded.added));
+        let changed = self.config.differences(&loaded.config);
         if !changed.is_empty() {
             let changed = changed.join(", ");
             tracing::warn!("these settings changed and take effect at the next start: {changed}");
@@ -89,27 +84,13 @@ impl Reloader {
         // Whether a weak secret is rejected depends on the addresses that the server is actually
         // listening on.
         let config = Config {
-            users: loaded.loaded.config.users,
+            users: loaded.config.users,
             ..self.config.clone()
         };
         self.users.replace(&config).await?;
         self.config = config;
         Ok(())
     }
-}
-
-/// Keys of the settings that differ, excluding users.
-fn changed(before: &Config, after: &Config) -> Vec<&'static str> {
-    let values = |config| SettingValues::new(config, &AddedSettings::default());
-    let (before_values, after_values) = (values(before), values(after));
-    let differs = |path: &str| match path {
-        "users" => false,
-        // The secret's text is never serialized.
-        "root-secret-key" => before.root_secret_key != after.root_secret_key,
-        path => before_values.get(path) != after_values.get(path),
-    };
-    let paths = settings().iter().map(|setting| setting.path);
-    paths.filter(|path| differs(path)).collect()
 }
 
 #[cfg(test)]
@@ -127,13 +108,13 @@ mod tests {
             ..before.clone()
         };
         after.limits.connections = 5;
-        let names = changed(&before, &after);
+        let names = before.differences(&after);
         assert_eq!(names, ["root-secret-key", "demo", "limits.connections"]);
-        assert!(changed(&before, &before).is_empty());
+        assert!(before.differences(&before).is_empty());
 
-        let with_token = |token| AddedSettings {
+        let with_token = |token| Config {
             vault_token: Some(Secret::new(token)),
-            ..AddedSettings::default()
+            ..Config::default()
         };
         assert_eq!(
             with_token("old").differences(&with_token("new")),

@@ -7,7 +7,7 @@
 //! Elsewhere: finding the cgroup's limit (`env::memory`), the memory of requests (`memory_pool`).
 
 use minikv_base::env::{host, memory};
-use minikv_config::{LoadedConfig, ServerSettings, SettingOrigin};
+use minikv_config::{ServerSettings, SettingOrigin};
 use minikv_listener::connection_slots;
 
 use crate::descriptors;
@@ -26,7 +26,7 @@ pub fn set_memory_budget(settings: &ServerSettings) {
 
 /// A temporary server keeps its data in the other half.
 fn budget_mib(settings: &ServerSettings) -> u64 {
-    if settings.added.temporary {
+    if settings.config.temporary {
         total_mib(settings) / 2
     } else {
         total_mib(settings)
@@ -34,7 +34,7 @@ fn budget_mib(settings: &ServerSettings) -> u64 {
 }
 
 fn total_mib(settings: &ServerSettings) -> u64 {
-    match settings.added.memory_mib {
+    match settings.config.limits.memory_mib {
         0 => memory::available() >> 20,
         mib => mib.into(),
     }
@@ -97,7 +97,7 @@ fn connections_within(descriptors: u64, drives: u64) -> u64 {
 }
 
 /// A setting's value if it was given. A default shrinks with the memory budget.
-pub(crate) fn fitted(loaded: &LoadedConfig, key: &str, value: usize, min: usize) -> usize {
+pub(crate) fn fitted(loaded: &ServerSettings, key: &str, value: usize, min: usize) -> usize {
     match loaded.origin(key) {
         SettingOrigin::Default => memory::scaled(value).max(min).min(value),
         _ => value,
@@ -105,7 +105,7 @@ pub(crate) fn fitted(loaded: &LoadedConfig, key: &str, value: usize, min: usize)
 }
 
 /// The default grows with the cores, as far as the memory budget allows.
-pub(crate) fn request_slots(loaded: &LoadedConfig) -> u32 {
+pub(crate) fn request_slots(loaded: &ServerSettings) -> u32 {
     let slots = loaded.config.limits.requests_in_flight;
     if loaded.origin("limits.requests-in-flight") != SettingOrigin::Default {
         return slots;

@@ -11,11 +11,11 @@ use sd_notify::NotifyState;
 /// Reports that the process is ready: it is either serving, or able to report what it is waiting
 /// for. Later calls only update the status.
 pub fn ready(status: &str) {
-    tell(&[NotifyState::Ready, NotifyState::Status(status)]);
+    send(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
 pub fn stopping() {
-    tell(&[NotifyState::Stopping]);
+    send(&[NotifyState::Stopping]);
 }
 
 /// Sends periodic watchdog notifications if the unit has `WatchdogSec`. A process whose threads all
@@ -26,7 +26,7 @@ pub fn keep_alive() {
     };
     tokio::spawn(async move {
         loop {
-            tell(&[NotifyState::Watchdog]);
+            send(&[NotifyState::Watchdog]);
             tokio::time::sleep(pause(limit)).await;
         }
     });
@@ -38,7 +38,7 @@ fn pause(limit: Duration) -> Duration {
     limit / 3
 }
 
-fn tell(state: &[NotifyState<'_>]) {
+fn send(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::warn!(%error, "cannot notify the service manager ($NOTIFY_SOCKET)");
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minikv_admin::http::metrics::Metrics;
+use minikv_admin::metrics::Metrics;
 use minikv_cluster::kv::Credentials;
 use minikv_config::Config;
 use minikv_model::object::encryption::ring::KeyRing;
@@ -61,9 +61,9 @@ impl Services {
         )
         .with_audit(audit.clone())
         .with_requests(requests.clone());
-        let (ops, added) = (s3_port.operations(), &store.loaded.added);
-        ops.set_auto_encryption(added.auto_encryption);
-        ops.set_strips_leading_slashes(added.strip_leading_slashes);
+        let (ops, config) = (s3_port.operations(), &store.loaded.config);
+        ops.set_auto_encryption(config.auto_encryption);
+        ops.set_strips_leading_slashes(config.strip_leading_slashes);
         if store.cluster.is_some() {
             Box::pin(shared_settings::follow(store, ops)).await;
         }
@@ -123,7 +123,7 @@ fn start_audit(store: &OpenStore<'_>) -> Audit {
         days: config.audit_days,
         bytes: config.audit_bytes,
     };
-    Audit::start_in(
+    Audit::start(
         GatewayStore::local(node.kv()),
         node.id(),
         store.files(),
@@ -135,10 +135,10 @@ fn start_tracing(store: &OpenStore<'_>, tls: bool) -> Arc<Requests> {
     let hosts = Hosts::new(&domains_of(store.config()), tls);
     let named = Arc::new(move |host: &str, path: &str| audited::named(&hosts, host, path));
     let mut telemetry = store.loaded.telemetry.clone();
-    if store.loaded.added.trial {
+    if store.loaded.config.trial {
         telemetry.endpoint = None;
     }
-    Arc::new(Requests::start_as_job(
+    Arc::new(Requests::start(
         &telemetry,
         store.node.id(),
         tls,

@@ -104,7 +104,7 @@ impl Addresses {
 
 impl OpenPorts {
     /// For a task that ends with the S3 port.
-    pub fn s3_stop(&self) -> Stop {
+    pub(crate) fn s3_stop(&self) -> Stop {
         self.s3_stop.clone()
     }
 

@@ -17,7 +17,7 @@ use crate::{ServeError, atomic_file};
 /// Rejects a start that does not fit the directory.
 pub(crate) fn check(loaded: &ServerSettings, dir: &DiskPath) -> Result<(), ServeError> {
     // The other nodes of a cluster would expire and send what a trial must not.
-    if loaded.added.trial && membership::is_clustered(&loaded.config, dir)? {
+    if loaded.config.trial && membership::is_clustered(&loaded.config, dir)? {
         return Err(ServeError::Config(ConfigError::BadValue {
             key: "trial".to_owned(),
             value: "true".to_owned(),
@@ -25,7 +25,7 @@ pub(crate) fn check(loaded: &ServerSettings, dir: &DiskPath) -> Result<(), Serve
             what: "only a single node can be a trial; restore a backup, and serve it without join, initial-nodes, advertise-addr or role".to_owned(),
         }));
     }
-    if !loaded.added.trial && is_marked(dir) {
+    if !loaded.config.trial && is_marked(dir) {
         let marker = dir.join(TRIAL_MARKER).path;
         let copies = dir.disk.mirror_copies(&marker);
         let copies = copies.unwrap_or_else(|| vec![marker]);

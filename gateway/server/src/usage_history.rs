@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use minikv_admin::http::metrics::Metrics;
+use minikv_admin::metrics::Metrics;
 use minikv_base::env::disk::DiskPath;
 use minikv_base::env::{clock, task};
 use minikv_base::jobs::JobError;

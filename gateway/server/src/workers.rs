@@ -129,7 +129,6 @@ async fn follow_configuration(
         Box::pin(state.apply(store.node.kv(), operations.clone(), root, audit)).await?;
     }
     let reload = Reloader {
-        added: store.loaded.added.clone(),
         hangups: inputs.hangups,
         read_again: inputs.read_again,
         config: config.clone(),
@@ -164,7 +163,7 @@ fn follow_key_ring(store: &OpenStore<'_>, services: &Services) {
     }
     if store.shares_key_ring() {
         let used = ops.ring().as_ref().clone();
-        tokio::spawn(keyring_sync::follow_in(kv, files, ops, used, kms));
+        tokio::spawn(keyring_sync::follow(kv, files, ops, used, kms));
     } else {
         let file = keyring::file_in(&store.data_dir.root, store.config().keyring.as_deref());
         tokio::spawn(keyring::follow(file, ops, kms, is_named));

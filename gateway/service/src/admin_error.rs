@@ -1,7 +1,6 @@
 //! The admin API's error responses for failed changes to users, policies, sites and targets.
 //!
-//! These conversions are part of the public API, and Rust requires them to be in the crate that
-//! defines the errors.
+//! Rust requires these conversions to be in the crate that defines the errors.
 
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;

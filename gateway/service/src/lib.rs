@@ -8,7 +8,6 @@ pub mod federation;
 pub mod kv;
 pub mod ops;
 pub mod outbound;
-mod release_0_2;
 pub mod store;
 pub mod tenancy;
 pub mod trace;

@@ -25,6 +25,31 @@ fn dialect_of(dir: &Path, name: &str) -> String {
 }
 
 #[test]
+fn policy_with_an_impossible_network_or_an_unmarked_encoding_is_rejected() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start_node(dir, &[]);
+    let from = |network: &str| {
+        let mut policy: Value = serde_json::from_str(OBJECTS_OF_APP).unwrap();
+        policy["Statement"][0]["Condition"] = json!({ "IpAddress": { "aws:SourceIp": network } });
+        policy.to_string()
+    };
+    let put = ["policy", "put", "office", "office.json"];
+    let valid = from("::ffff:10.0.0.5/128");
+    std::fs::write(dir.join("office.json"), &valid).unwrap();
+    ok(dir, &put);
+    let unmarked = valid.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (bytes, cause) in [
+        (from("::ffff:10.0.0.5/129").into_bytes(), "a network like"),
+        (unmarked, "UTF-16 without a byte-order mark"),
+    ] {
+        std::fs::write(dir.join("office.json"), bytes).unwrap();
+        let (_, error) = fails(dir, &put);
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
 fn policy_keeps_the_dialect_that_it_was_created_with() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

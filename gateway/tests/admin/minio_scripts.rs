@@ -1,9 +1,9 @@
 //! What init scripts and Terraform do with MinIO's users, policies and service accounts.
 
-use minikv::auth::access_key::AccessKey;
-use minikv::auth::body_key::Derivation;
-use minikv::auth::principal::Principal;
-use minikv::s3::minio_admin::encrypted_body::seal;
+use minikv_model::auth::access_key::AccessKey;
+use minikv_model::auth::body_key::Derivation;
+use minikv_model::auth::principal::Principal;
+use minikv_s3::minio_admin::encrypted_body::seal;
 use serde_json::{Value, json};
 
 use super::Key;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;
 
-use minikv::auth::canonical::encode;
-use minikv::object::dates::rfc3339;
+use minikv_model::auth::canonical::encode;
+use minikv_model::object::dates::rfc3339;
 use serde_json::Value;
 
 use super::Key;

@@ -2,9 +2,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use minikv::auth::signature_v2::V2Signature;
-use minikv::auth::signature_v4::{SigningKey, SigningScope};
-use minikv::object::dates;
+use minikv_model::auth::signature_v2::V2Signature;
+use minikv_model::auth::signature_v4::{SigningKey, SigningScope};
+use minikv_model::object::dates;
 
 use super::signed::{ACCESS_KEY, Part, SECRET_KEY, Signed, SignedElement, Spot};
 

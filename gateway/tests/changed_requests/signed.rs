@@ -6,14 +6,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use md5::{Digest, Md5};
-use minikv::auth::canonical::encode;
-use minikv::auth::signature_v2::{self, V2Signature};
-use minikv::auth::signature_v4::{
+use minikv_model::auth::canonical::encode;
+use minikv_model::auth::signature_v2::{self, V2Signature};
+use minikv_model::auth::signature_v4::{
     ChunkSigner, STREAMING_SIGNED, STREAMING_SIGNED_TRAILER, STREAMING_UNSIGNED_TRAILER, Signer,
     UNSIGNED_PAYLOAD,
 };
-use minikv::object::checksum::{Algorithm, Checksum};
-use minikv::object::{dates, etag};
+use minikv_model::object::checksum::{Algorithm, Checksum};
+use minikv_model::object::{dates, etag};
 use sha2::Sha256;
 
 use super::message::Message;

@@ -13,6 +13,7 @@ mod full_disks;
 pub mod gateway_role;
 mod healing;
 mod load;
+mod lone_founder;
 mod membership;
 mod namespaces;
 mod network;

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use minikv_core::skipped;
+use minikv_base::skipped;
 use minikv_tests::Poller;
 use minikv_tests::load::BUCKET;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use minikv_core::skipped;
+use minikv_base::skipped;
 use minikv_tests::Poller;
 
 use super::is_full;

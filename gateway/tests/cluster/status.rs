@@ -1,6 +1,6 @@
 //! `cluster status` and `doctor` on real processes, from nodes that host only some groups and from a gateway.
 
-use minikv_core::node::ClusterVersion;
+use minikv_node::ClusterVersion;
 use minikv_tests::Poller;
 use minikv_tests::server::Server;
 use serde_json::{Value, json};
@@ -69,7 +69,9 @@ async fn every_node_and_gateway_reports_the_actual_state_of_the_cluster() {
         status_when(server, "node 3 is down", is_down).await;
         let failures = cluster_failures(server);
         assert!(
-            failures.iter().any(|what| what.contains("node 3")),
+            failures
+                .iter()
+                .any(|what| what.contains("node 3") && what.contains("is offline")),
             "{failures:?}"
         );
     }

@@ -2,14 +2,8 @@
 
 use std::time::Duration;
 
-use minikv_base::env::Env;
-use minikv_core::kv::Credentials;
-use minikv_core::node::{ClusterVersion, Node, NodeOptions};
-use minikv_tests::server::{ACCESS_KEY, SECRET_KEY};
-
 use super::load::{GOES_ON, Load};
-use super::world::{Cluster, invitation, set, setup};
-use crate::process::{minikv, text};
+use super::world::{Cluster, set, setup};
 
 /// See `serve::node_options`. Only test builds support it.
 const NEXT_VERSION: &str = "TEST_NEXT_CLUSTER_VERSION";
@@ -76,36 +70,4 @@ async fn rolling_upgrade_can_be_rolled_back_until_finalized() {
     set(&mut cluster.setups[2], NEXT_VERSION, "1");
     cluster.restart(2).await;
     load.verify(&cluster).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn key_protect_is_rejected_until_the_cluster_is_upgraded() {
-    let home = tempfile::tempdir().unwrap();
-    let [first, mut second] = ["first", "second"].map(|name| setup(home.path().join(name)));
-    let mut options = NodeOptions::new(&first.data_dir);
-    options.max_initial_version = Some(ClusterVersion(15));
-    options.root = Some(Credentials {
-        access_key: ACCESS_KEY.to_owned(),
-        secret_key: SECRET_KEY.to_owned(),
-    });
-    let node = Node::start(Env::real(), options).await.unwrap();
-    node.shutdown(Duration::from_secs(30)).await;
-    drop(node);
-    let server = first.start().await.unwrap();
-    set(&mut second, "MINIKV_JOIN", &invitation(&server));
-    let _peer = second.start().await.unwrap();
-
-    let key = "app:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
-    let mut protect = minikv(home.path(), &["key", "protect", "--data-dir", "first"]);
-    protect.env("MINIO_KMS_SECRET_KEY", key);
-    let ring = || std::fs::read(first.data_dir.join("keyring.toml")).unwrap();
-    let before = ring();
-    let output = protect.output().unwrap();
-    assert!(!output.status.success());
-    assert!(text(&output.stderr).contains("minikv cluster upgrade"));
-    assert_eq!(ring(), before);
-
-    server.command(&["cluster", "upgrade"]).unwrap();
-    let output = protect.output().unwrap();
-    assert!(output.status.success(), "{}", text(&output.stderr));
 }

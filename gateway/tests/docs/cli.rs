@@ -204,7 +204,7 @@ Elsewhere, pass the server's data directory with `--data-dir`, name a saved serv
 const SHARED: &str = "Server";
 
 pub fn page() -> String {
-    let mut root = minikv::cli::command();
+    let mut root = minikv_cli::command();
     root.build();
     let mut all = Vec::new();
     leaves(&root, "", &mut all);

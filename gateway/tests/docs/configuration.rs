@@ -160,7 +160,7 @@ const TOPICS: [Topic; 17] = [
     Topic {
         title: "Logging",
         keys: &["log", "log-format"],
-        example: "log = \"info,minikv::s3=debug\"\nlog-format = \"json\"",
+        example: "log = \"info,minikv_s3=debug\"\nlog-format = \"json\"",
     },
     Topic {
         title: "Traces",

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ::http::{HeaderMap, Method, Uri};
-use minikv::auth::access_key::AccessKey;
-use minikv::auth::body_key::Derivation;
-use minikv::auth::principal::Principal;
-use minikv::auth::signature_v4::Signer;
-use minikv::object::etag::hex;
-use minikv::s3::minio_admin::encrypted_body::seal;
+use minikv_model::auth::access_key::AccessKey;
+use minikv_model::auth::body_key::Derivation;
+use minikv_model::auth::principal::Principal;
+use minikv_model::auth::signature_v4::Signer;
+use minikv_model::object::etag::hex;
+use minikv_s3::minio_admin::encrypted_body::seal;
 use sha2::{Digest, Sha256};
 
 use crate::process::{Server, fails, http, minikv, ok, run};

@@ -34,7 +34,7 @@ const DAY: u64 = 86_400;
 fn in_days(days: u64) -> String {
     let now = std::time::SystemTime::now();
     let now = now.duration_since(std::time::UNIX_EPOCH).unwrap().as_secs();
-    minikv::object::dates::rfc3339((now + days * DAY) * 1_000)
+    minikv_model::object::dates::rfc3339((now + days * DAY) * 1_000)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,7 +76,7 @@ async fn import_preserves_all_object_attributes() {
         // The source's modification time, for tools that read this header.
         let mtime: f64 = ours["x-amz-meta-mtime"].to_str().unwrap().parse().unwrap();
         let modified = theirs["last-modified"].to_str().unwrap();
-        let modified = minikv::object::dates::parse_http_date(modified).unwrap();
+        let modified = minikv_model::object::dates::parse_http_date(modified).unwrap();
         assert_eq!(mtime as u64, modified);
     }
     let tags = "photos/a b/ä+%.jpg?tagging";

@@ -4,11 +4,11 @@ use std::process::{Command, Output};
 
 use bytes::Bytes;
 use http::{HeaderMap, Method};
-use minikv::cli::client::body::CallBody;
-use minikv::cli::client::{CliClient, ClientCall};
-use minikv::cli::connection::{ConnectionArgs, Prefer, ServerConnection};
-use minikv::config::Environment;
-use minikv::outbound::xml::Element;
+use minikv_cli::client::body::CallBody;
+use minikv_cli::client::{CliClient, ClientCall};
+use minikv_cli::connection::{ConnectionArgs, Prefer, ServerConnection};
+use minikv_config::Environment;
+use minikv_service::outbound::xml::Element;
 use serde_json::Value;
 
 use crate::process::{Server, minikv, text};

@@ -6,14 +6,14 @@
 //! Always true: each test directory has its own cluster, which outlives restarts of the test's server and is killed when the test's
 //! thread ends.
 //!
-//! Elsewhere: the suites that run this way (`tests/five_nodes.sh`).
+//! Elsewhere: the suites that run this way (`tests/scripts/five_nodes.sh`).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use minikv::serve::credentials;
+use minikv_server::credentials;
 use minikv_tests::Poller;
 use minikv_tests::server::free_port;
 use serde_json::Value;
@@ -43,7 +43,7 @@ pub fn is_enabled() -> bool {
 /// Whether the calling test must return because it needs a single node. It is then reported as skipped.
 pub fn skips(reason: &str) -> bool {
     if is_enabled() {
-        minikv_core::skipped::report(&format!("needs a single node: {reason}"));
+        minikv_base::skipped::report(&format!("needs a single node: {reason}"));
     }
     is_enabled()
 }
@@ -195,6 +195,6 @@ impl Cluster {
         file.s3_endpoint = gateway.ready["s3"].as_str().unwrap().to_owned();
         let data_dir = dir.join("minikv-data");
         std::fs::create_dir_all(&data_dir).unwrap();
-        credentials::write(&data_dir, &file).unwrap();
+        credentials::write(&data_dir.as_path().into(), &file, None).unwrap();
     }
 }

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minikv::http::metrics::Metrics;
-use minikv::ops::replication::Replicated;
-use minikv::outbound::Delivered;
-use minikv_core::drives::DriveMetrics;
+use minikv_admin::metrics::Metrics;
+use minikv_node::drives::DriveMetrics;
+use minikv_service::ops::replication::Replicated;
+use minikv_service::outbound::Delivered;
 
 use crate::process::{Server, http};
 

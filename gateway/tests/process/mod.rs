@@ -41,6 +41,7 @@ pub fn minikv(dir: &Path, args: &[&str]) -> Command {
     // Use small segments, because unoptimized test builds scan them at each start, and 70 MiB
     // objects fill several.
     command.env("MINIKV_STORE_SEGMENT_MIB", "8");
+    command.env("MINIKV_TEST_ANY_FILE_SYSTEM", "1");
     command
 }
 

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use minikv::auth::signature_v4::Signer;
-use minikv::object::etag::hex;
+use minikv_model::auth::signature_v4::Signer;
+use minikv_model::object::etag::hex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 

@@ -37,6 +37,31 @@ fn reverse_rule_is_rejected_and_replicas_are_not_replicated() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn delete_markers_travel_one_step_in_a_cycle_of_three_stores() {
+    let sides = [Side::start(), Side::start(), Side::start()];
+    for (index, side) in sides.iter().enumerate() {
+        side.know("next", &sides[(index + 1) % 3]);
+        side.put("/photos?replication", &everything("next"));
+    }
+    let counts = || sides.each_ref().map(|side| side.versions("gone").len());
+    for _ in 0..4 {
+        sides[0].delete("/photos/gone");
+    }
+    until("the markers are replicated", || match counts() {
+        [_, there, _] if there >= 4 => Ok(()),
+        counts => Err(format!("{counts:?}")),
+    });
+    // Changes to a key are sent in order, so the markers would arrive before this version.
+    sides[1].put("/photos/gone", "back");
+    until("the version is replicated", || {
+        let (status, body) = sides[2].s3("GET", "/photos/gone", "");
+        (status == 200).then_some(()).ok_or(body)
+    });
+    assert_eq!(counts(), [4, 5, 1]);
+}
+
+#[test]
 fn rules_choose_by_prefix_tag_and_priority() {
     let pair = Pair::start();
     let (here, there) = (&pair.here, &pair.there);

@@ -102,4 +102,54 @@ fn tenant_cannot_replicate_to_the_destination_of_another() {
     }
     // Buckets of one tenant may share a destination.
     cli(dir, "replication add demo --to away:photos");
+
+    // The replicas outlive the rules.
+    cli(dir, "replication remove demo --to away:photos");
+    cli(dir, "replication remove photos --to away");
+    for site in ["away", "alias"] {
+        rejected(dir, &add(site), "has replicated");
+    }
+    cli(dir, "replication add photos --to away");
+}
+
+#[test]
+fn only_one_of_two_concurrent_tenants_gets_a_destination() {
+    let pair = Pair::start();
+    let dir = pair.here.home.path();
+    let endpoint = format!("http://{}", pair.there.address);
+    pair.here
+        .define("away", &endpoint, &pair.there, &["--all-tenants"]);
+    cli(dir, "tenant create cora --own-names");
+    cli(dir, "bucket create photos --tenant cora");
+    cli(dir, "replication add photos --tenant cora --to away:own");
+    for round in 0..5 {
+        let to = format!("wanted-{round}");
+        pair.there.make(&to);
+        let rules = super::everything("away").replace("away:photos", &format!("away:{to}"));
+        let put = |bucket: &str| {
+            pair.here
+                .s3("PUT", &format!("/{bucket}?replication"), &rules)
+                .0
+        };
+        let mut statuses = std::thread::scope(|scope| {
+            let other = scope.spawn(|| put("cora%3Aphotos"));
+            [put("photos"), other.join().unwrap()]
+        });
+        statuses.sort_unstable();
+        assert_eq!(statuses, [200, 400]);
+    }
+}
+
+#[test]
+fn locked_bucket_needs_a_site_key_that_can_see_the_destinations_lock() {
+    let pair = Pair::start();
+    let dir = pair.here.home.path();
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+    pair.here.put("/photos?object-lock", lock);
+    let deny = r#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"s3:GetBucketObjectLockConfiguration","Resource":"arn:aws:s3:::photos"}}"#;
+    assert_eq!(pair.there.s3("PUT", "/photos?policy", deny).0, 204);
+    let add = "replication add photos --to away";
+    rejected(dir, add, "would not be replicated");
+    pair.there.delete("/photos?policy");
+    cli(dir, add);
 }

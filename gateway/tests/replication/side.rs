@@ -2,8 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use minikv::auth::signature_v4::Signer;
-use minikv::outbound::xml::{Element, url_decoded};
+use minikv_model::auth::signature_v4::Signer;
+use minikv_service::outbound::xml::{Element, url_decoded};
 use minikv_tests::Poller;
 use minikv_tests::server::free_port;
 use tempfile::TempDir;

@@ -8,6 +8,7 @@ use super::Pair;
 use super::side::until;
 use crate::groups::{cli, rejected};
 use crate::notify::receiver::Receiver;
+use crate::process::signed::Key;
 use crate::process::{Server, five_nodes};
 
 const EVENTS: &str = "<NotificationConfiguration><QueueConfiguration><Queue>arn:minikv:sqs::hooks:webhook</Queue>\
@@ -97,4 +98,19 @@ fn mirrored_trial_is_remembered_on_its_drives() {
     }
     let _server = Server::spawn(dir, &[drives], &[]).unwrap();
     cli(dir, &format!("verify --deep --data-dir {drives}"));
+}
+
+#[test]
+fn trial_gets_neither_a_backup_nor_a_standby() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let trial = Server::spawn(dir, &["--trial"], &[]).unwrap();
+    rejected(dir, "backup vault", "this server is a trial");
+    assert!(!dir.join("vault").exists());
+    let root = Key::of_root(dir);
+    let follow = format!(
+        "restore --follow http://{} --once --data-dir standby --access-key {} --secret-key={}",
+        trial.http, root.access_key, root.secret_key
+    );
+    rejected(dir, &follow, "this server is a trial");
 }

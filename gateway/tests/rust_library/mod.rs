@@ -7,7 +7,7 @@ use std::path::Path;
 use minikv_tests::Poller;
 use rustix::process::{Signal, getpid, kill_process};
 
-use crate::process::{in_own_process, run};
+use crate::process::{in_own_process, ok, run};
 
 #[test]
 fn page_shows_the_tested_example() {
@@ -22,6 +22,11 @@ fn example_starts_a_server_and_stores_an_object() {
         ("MINIKV_S3_ADDR", "127.0.0.1:0"),
         ("MINIKV_HTTP_ADDR", "127.0.0.1:0"),
         ("MINIKV_STORE_SEGMENT_MIB", "8"),
+        ("MINIKV_AUTO_ENCRYPTION", "true"),
+        (
+            "MINIO_KMS_SECRET_KEY",
+            "app-key:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=",
+        ),
     ];
     in_own_process(
         "rust_library::example_starts_a_server_and_stores_an_object",
@@ -32,6 +37,7 @@ fn example_starts_a_server_and_stores_an_object() {
                 assert!(!program.is_finished(), "the example has ended");
                 run(Path::new("."), &["get", "demo/hello.txt"]).stdout == b"hello\n"
             });
+            assert!(ok(Path::new("."), &["key", "list"]).contains("protected by"));
             kill_process(getpid(), Signal::TERM).unwrap();
             program.join().unwrap();
         },

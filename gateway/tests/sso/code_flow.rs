@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use minikv::auth::canonical::query_pairs;
+use minikv_model::auth::canonical::query_pairs;
 use serde_json::{Value, json};
 
 use super::assert_error;

@@ -9,9 +9,9 @@ mod web_identity;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use minikv::auth::canonical::encode;
-use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
-use minikv::outbound::xml::Element;
+use minikv_model::auth::canonical::encode;
+use minikv_model::auth::signature_v4::{EMPTY_SHA256, Signer};
+use minikv_service::outbound::xml::Element;
 use minikv_tests::Poller;
 
 use crate::process::{Server, http};

@@ -74,7 +74,7 @@ fn request_joins_the_callers_trace_with_a_span_per_step() {
     assert_eq!(world.s3("PUT", path, &headers, b"some words"), 200);
 
     let (span, steps) = collector.wait(|span| span.name == "PutObject");
-    let hex = |bytes: &[u8]| minikv::object::etag::hex(bytes);
+    let hex = |bytes: &[u8]| minikv_model::object::etag::hex(bytes);
     assert_eq!(hex(&span.trace_id), TRACE);
     assert_eq!(hex(&span.parent_span_id), "00f067aa0ba902b7");
     assert_eq!((&*span.trace_state, span.kind), ("shop=7", 2));

@@ -2,11 +2,11 @@
 //! (S3 Control).
 
 use http::{HeaderMap, HeaderValue, Method, Request};
-use minikv::auth::canonical::CanonicalRequest;
-use minikv::auth::signature_v4::{SigningKey, SigningScope};
-use minikv::object::dates;
-use minikv::object::etag::hex;
-use minikv_core::env::clock;
+use minikv_base::env::clock;
+use minikv_model::auth::canonical::CanonicalRequest;
+use minikv_model::auth::signature_v4::{SigningKey, SigningScope};
+use minikv_model::object::dates;
+use minikv_model::object::etag::hex;
 use sha2::{Digest, Sha256};
 
 use crate::wire::client::{Reply, send};

@@ -1,6 +1,6 @@
 //! ACLs, in buckets whose ownership controls enable them.
 
-use minikv::auth::principal::Principal;
+use minikv_model::auth::principal::Principal;
 
 use super::world::*;
 

@@ -1,6 +1,6 @@
 //! GetObjectAttributes, and GETs of single parts.
 
-use minikv::object::checksum::Algorithm;
+use minikv_model::object::checksum::Algorithm;
 
 use crate::wire::world::{Reply, World, checksum, noise};
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::{HeaderValue, Method};
-use minikv::object::checksum::Algorithm;
+use minikv_model::object::checksum::Algorithm;
 
 use crate::wire::world::{Payload, World, noise, send};
 

@@ -54,6 +54,11 @@ async fn invalid_body_is_rejected_with_its_line_number() {
             rule("30").replace("Enabled", "enabled").into_bytes(),
             "line 2: <Status> must be Enabled or Disabled, not `enabled`",
         ),
+        (
+            "/bucket?cors",
+            utf16(CORS, u16::to_le_bytes)[2..].to_vec(),
+            "UTF-16 without a byte-order mark",
+        ),
         ("/bucket?tagging", latin.to_vec(), "line 2 is not in UTF-8"),
         (
             "/bucket?tagging",

@@ -4,11 +4,11 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use minikv::auth::caller::Caller;
-use minikv::auth::principal::Principal;
-use minikv::tenancy::bucket::BucketRef;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::principal::Principal;
 use minikv_service::ops::bucket_snapshots::{self, SnapshotOpError};
 use minikv_service::ops::point_in_time::{PastMoment, PastQuery, browse_past, rewind};
+use minikv_service::tenancy::bucket::BucketRef;
 use minikv_tests::Poller;
 
 use crate::wire::encryption::{Kind, expect, store};

@@ -1,7 +1,7 @@
 //! Buckets: create, find, list, delete.
 
-use minikv::object::checksum::Algorithm;
-use minikv::s3::service::S3Options;
+use minikv_model::object::checksum::Algorithm;
+use minikv_s3::service::S3Options;
 
 use crate::wire::world::{Call, Payload, World};
 

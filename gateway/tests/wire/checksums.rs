@@ -1,6 +1,6 @@
 //! Checksums: a client's checksum is verified, stored, and returned.
 
-use minikv::object::checksum::Algorithm;
+use minikv_model::object::checksum::Algorithm;
 
 use crate::wire::world::{Payload, World, checksum, md5_base64, noise};
 

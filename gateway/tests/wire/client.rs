@@ -6,14 +6,14 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use minikv::auth::signature_v4::{
+use minikv_base::env::clock;
+use minikv_model::auth::signature_v4::{
     STREAMING_SIGNED, STREAMING_SIGNED_TRAILER, STREAMING_UNSIGNED_TRAILER, Signer,
     UNSIGNED_PAYLOAD,
 };
-use minikv::object::checksum::{Algorithm, Checksum};
-use minikv::object::etag::hex;
-use minikv::s3::ApiName;
-use minikv_core::env::clock;
+use minikv_model::object::checksum::{Algorithm, Checksum};
+use minikv_model::object::etag::hex;
+use minikv_s3::ApiName;
 use sha2::{Digest, Sha256};
 
 use crate::wire::world::{ACCESS_KEY, SECRET_KEY, World};
@@ -277,7 +277,7 @@ impl<'a> Call<'a> {
         for name in &moved {
             let mark = if self.uri.contains('?') { '&' } else { '?' };
             let value =
-                minikv::auth::canonical::encode(self.headers[name].to_str().unwrap(), false);
+                minikv_model::auth::canonical::encode(self.headers[name].to_str().unwrap(), false);
             self.uri = format!("{}{mark}{name}={value}", self.uri);
         }
         let world = self.world;

@@ -5,13 +5,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv::config::sources::ConfigArguments;
-use minikv::config::{Environment, load};
-use minikv::serve::cluster::initial::Port;
-use minikv::serve::cluster::{ClusterNode, membership};
-use minikv::serve::node_options::node_options;
-use minikv_core::kv::lifecycle::LifecycleCounts;
-use minikv_core::node::Node;
+use minikv_base::env::disk::RealDisk;
+use minikv_cluster::kv::lifecycle::LifecycleCounts;
+use minikv_config::sources::ConfigArguments;
+use minikv_config::{Environment, load};
+use minikv_node::Node;
+use minikv_server::cluster::initial::Port;
+use minikv_server::cluster::{ClusterNode, membership};
+use minikv_server::node_options::node_options;
 
 use crate::process::five_nodes::Cluster;
 use crate::process::ok;
@@ -37,11 +38,16 @@ impl GatewayCluster {
             listener: &listener,
             tls: None,
         };
-        let member = membership::of(&loaded, &port).await.unwrap().unwrap();
+        let member = membership::of(&loaded, &port, &loaded.config.data_dir.as_path().into())
+            .await
+            .unwrap()
+            .unwrap();
         let gateway = ClusterNode::start(member, None).unwrap();
         let mut options = node_options(&loaded);
         gateway.set(&mut options);
-        let node = Node::start(gateway.env(), options).await.unwrap();
+        let node = Node::start(gateway.env(Arc::new(RealDisk)), options)
+            .await
+            .unwrap();
         let ready = async {
             while node.ready().is_err() {
                 tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,13 +1,13 @@
 //! Compression of a bucket: clients see no difference.
 
 use bytes::Bytes;
-use minikv::auth::caller::Caller;
-use minikv::auth::principal::Principal;
-use minikv::object::checksum::Algorithm;
-use minikv::object::compression::Codec;
-use minikv::object::etag::multipart_etag;
-use minikv::ops::{get_bucket_compression, put_bucket_compression};
-use minikv::tenancy::bucket::BucketRef;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::principal::Principal;
+use minikv_model::object::checksum::Algorithm;
+use minikv_model::object::compression::Codec;
+use minikv_model::object::etag::multipart_etag;
+use minikv_service::ops::{get_bucket_compression, put_bucket_compression};
+use minikv_service::tenancy::bucket::BucketRef;
 
 use crate::wire::encryption::{Kind, copying, reading, store, writing};
 use crate::wire::world::{ACCESS_KEY, Payload, Reply, World, checksum, md5_hex, noise};

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use minikv::auth::member::{AttachedPolicy, DirectoryUser};
-use minikv::auth::policy::keys::{ConditionKeySource, KEYS};
-use minikv::auth::policy::{Policy, PolicyKind};
-use minikv::auth::principal::{DEFAULT_TENANT, Principal};
-use minikv::object::dates;
-use minikv_core::env::clock;
+use minikv_base::env::clock;
+use minikv_model::auth::member::{AttachedPolicy, DirectoryUser};
+use minikv_model::auth::policy::keys::{ConditionKeySource, KEYS};
+use minikv_model::auth::policy::{Policy, PolicyKind};
+use minikv_model::auth::principal::{DEFAULT_TENANT, Principal};
+use minikv_model::object::dates;
 use serde_json::{Value, json};
 
 use crate::wire::encryption::{self, writing};

@@ -1,6 +1,6 @@
 //! Copies.
 
-use minikv::object::checksum::Algorithm;
+use minikv_model::object::checksum::Algorithm;
 
 use crate::wire::encryption::{Kind, copying, expect, store, writing};
 use crate::wire::world::{World, checksum, md5_hex, noise};

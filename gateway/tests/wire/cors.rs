@@ -1,7 +1,7 @@
 //! CORS.
 
 use http::Method;
-use minikv::s3::service::S3Options;
+use minikv_s3::service::S3Options;
 
 use crate::wire::world::{Call, Payload, World};
 

@@ -163,7 +163,7 @@ async fn lists_of_versions_uploads_parts_and_buckets_are_written_as_s3_writes_th
             ))
             .with(
                 "x-amz-checksum-crc32",
-                checksum(minikv::object::checksum::Algorithm::Crc32, b"part"),
+                checksum(minikv_model::object::checksum::Algorithm::Crc32, b"part"),
             )
             .body("part");
         assert_eq!(part.send().await.status, 200);

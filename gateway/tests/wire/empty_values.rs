@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minikv::s3::inputs::{Empty, HEADERS, PARAMETERS};
+use minikv_s3::inputs::{Empty, HEADERS, PARAMETERS};
 
 use crate::wire::world::*;
 

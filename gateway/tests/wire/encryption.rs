@@ -5,7 +5,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use minikv::object::etag::multipart_etag;
+use minikv_model::object::etag::multipart_etag;
 
 use crate::wire::world::{Call, Payload, Reply, World, md5_base64, md5_hex, noise};
 
@@ -178,7 +178,7 @@ async fn encrypted_objects_round_trip() {
 async fn checksums_cover_the_plain_bytes() {
     let world = World::with_bucket().await;
     let body = noise(2_000_003);
-    let algorithm = minikv::object::checksum::Algorithm::Crc32;
+    let algorithm = minikv_model::object::checksum::Algorithm::Crc32;
     let put = writing(world.put("/bucket/key"), Kind::S3)
         .payload(crate::wire::world::Payload::SignedChunksTrailer(algorithm))
         .body(body.clone())
@@ -676,6 +676,74 @@ async fn part_may_repeat_the_encryption_of_its_upload() {
             } else {
                 reply.refused(400, "InvalidArgument");
             }
+        }
+    }
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_deny_of_kms_decrypt_blocks_reads_with_that_key() {
+    use minikv_cluster::kv::{IdentityChange, KvError};
+    use minikv_model::auth::principal::DEFAULT_TENANT;
+    use minikv_service::tenancy::identity::rows;
+    use serde_json::json;
+
+    let world = World::with_bucket().await;
+    for (name, kind) in [
+        ("s3", Kind::S3),
+        ("main", Kind::Kms("")),
+        ("payroll", Kind::Kms("payroll")),
+    ] {
+        store(&world, &format!("/bucket/{name}"), &noise(100), kind).await;
+    }
+    // The API rejects such a policy, so write its row as an earlier release did.
+    let store_denial = async |mut deny: serde_json::Value| {
+        deny["Effect"] = "Deny".into();
+        let allow = json!({ "Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::*" });
+        let text = json!({ "Statement": [allow, deny] }).to_string();
+        let row = json!({ "text": text, "changed_ms": 0, "dialect": "minio" }).to_string();
+        let kv = world.ops.outbound().kv();
+        let stored = kv.change_identity::<_, KvError>(|_| {
+            let key = rows::policy_key(DEFAULT_TENANT, "old");
+            Ok(Ok((IdentityChange::Put(key, row.clone().into()), ())))
+        });
+        stored.await.unwrap();
+    };
+    store_denial(json!({ "Action": "kms:CreateKey" })).await;
+    let alice = super::sessions::add_member(&world, "old").await;
+    let other_user = json!({ "StringEquals": { "aws:username": "bob" } });
+    for (deny, expected) in [
+        (json!({ "Action": "kms:CreateKey" }), [200, 200, 200]),
+        (json!({ "Action": "kms:Decrypt" }), [200, 403, 403]),
+        (
+            json!({ "Action": "kms:*", "Resource": "arn:aws:kms:*:1:key/payroll" }),
+            [200, 200, 403],
+        ),
+        (
+            json!({ "Action": "kms:Decrypt", "NotResource": "arn:aws:kms:*:1:key/payroll" }),
+            [200, 403, 200],
+        ),
+        (
+            json!({ "Action": "*", "Resource": "arn:minio:kms:::pay*" }),
+            [200, 200, 403],
+        ),
+        (
+            json!({ "Action": "kms:Decrypt", "Condition": other_user }),
+            [200, 200, 200],
+        ),
+    ] {
+        store_denial(deny.clone()).await;
+        for (name, status) in ["s3", "main", "payroll"].into_iter().zip(expected) {
+            let uri = format!("/bucket/{name}");
+            let attributes = world.get(&format!("{uri}?attributes"));
+            for call in [
+                world.get(&uri),
+                attributes.with("x-amz-object-attributes", "ETag"),
+                copying(world.put("/bucket/copy"), &uri, Kind::Plain),
+            ] {
+                assert_eq!(call.by(alice).send().await.status, status, "{deny} {name}");
+            }
+            assert_eq!(world.head(&uri).by(alice).send().await.status, 200);
         }
     }
     world.stop().await;

@@ -2,11 +2,11 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use minikv::auth::signature_v2::V2Signature;
-use minikv::auth::signature_v4::{SigningKey, SigningScope};
-use minikv::object::dates;
-use minikv::s3::service::S3Options;
-use minikv_core::env::clock;
+use minikv_base::env::clock;
+use minikv_model::auth::signature_v2::V2Signature;
+use minikv_model::auth::signature_v4::{SigningKey, SigningScope};
+use minikv_model::object::dates;
+use minikv_s3::service::S3Options;
 
 use super::world::*;
 
@@ -318,7 +318,7 @@ async fn form_that_violates_its_policy_is_rejected() {
         .await
         .refused(400, "AccessControlListNotSupported");
     world.expect_absent("/bucket/up/k").await;
-    for algorithm in minikv::object::checksum::Algorithm::ALL {
+    for algorithm in minikv_model::object::checksum::Algorithm::ALL {
         let right = checksum(algorithm, b"picture");
         let form = Form::signed(
             &format!("{KEY}[\"starts-with\",\"${}\",\"\"],", algorithm.header()),

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use minikv::object::encryption::ring::KeyRing;
-use minikv::serve::keyring::{self, new_key};
+use minikv_model::object::encryption::ring::KeyRing;
+use minikv_server::keyring::{self, new_key};
 
 use crate::wire::encryption::{Kind, expect, store, writing};
 use crate::wire::world::{World, noise};
@@ -81,7 +81,12 @@ async fn changed_key_ring_is_reloaded_without_a_restart() {
     let file = keyring::path(dir.path(), None);
     let ring = keyring::open(dir.path(), None).unwrap();
     world.ops.replace_ring(ring.clone());
-    let watching = tokio::spawn(keyring::watch(file.clone(), world.ops.clone()));
+    let watching = tokio::spawn(keyring::follow(
+        file.clone().into(),
+        world.ops.clone(),
+        Default::default(),
+        true,
+    ));
     tokio::time::sleep(Duration::from_millis(100)).await;
     let rotated = keyring::change(&file, |ring| {
         Ok(rotated(&ring.unwrap(), keyring::FIRST_KEY))
@@ -126,7 +131,12 @@ async fn older_or_foreign_key_ring_takes_no_key_from_a_running_server() {
     world.ops.replace_ring(rotated(&older, "main"));
     let body = noise(1_000);
     store(&world, "/bucket/key", &body, Kind::S3).await;
-    let watching = tokio::spawn(keyring::watch(file.clone(), world.ops.clone()));
+    let watching = tokio::spawn(keyring::follow(
+        file.clone().into(),
+        world.ops.clone(),
+        Default::default(),
+        true,
+    ));
     tokio::time::sleep(Duration::from_secs(1)).await;
     for ring in [older, KeyRing::new("main", new_key()).unwrap()] {
         keyring::change(&file, |_| Ok(ring.clone())).unwrap();
@@ -136,6 +146,33 @@ async fn older_or_foreign_key_ring_takes_no_key_from_a_running_server() {
         let jobs = world.ops.outbound().kv().jobs().statuses();
         let job = jobs.iter().find(|job| job.name == "key-ring").unwrap();
         assert_eq!(job.failing.len(), 1, "{job:?}");
+    }
+    watching.abort();
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn foreign_key_is_not_current_after_the_right_ring_is_put_back() {
+    let world = World::with_bucket().await;
+    let dir = tempfile::tempdir().unwrap();
+    let file = keyring::path(dir.path(), None);
+    let own = KeyRing::clone(&world.ops.ring());
+    let ops = world.ops.clone();
+    let watching = tokio::spawn(keyring::follow(
+        file.clone().into(),
+        ops,
+        Default::default(),
+        false,
+    ));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    for ring in [KeyRing::new("main", new_key()).unwrap(), own] {
+        keyring::change(&file, |_| Ok(ring.clone())).unwrap();
+        let is_loaded = || world.ops.ring().keys() == ring.keys();
+        minikv_tests::Poller::within_secs(20)
+            .until("the ring is in use", is_loaded)
+            .await;
+        assert_eq!(keyring::read(file.as_path()).unwrap(), Some(ring));
     }
     watching.abort();
     world.stop().await;

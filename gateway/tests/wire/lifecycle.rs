@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use minikv::auth::principal::Principal;
-use minikv::object::dates;
-use minikv_core::env::clock;
+use minikv_base::env::clock;
+use minikv_model::auth::principal::Principal;
+use minikv_model::object::dates;
 use minikv_tests::Poller;
 
 use crate::wire::world::{Reply, World, noise};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use minikv::object::dates;
-use minikv_core::env::clock;
+use minikv_base::env::clock;
+use minikv_model::object::dates;
 
 use crate::wire::world::{Reply, World, md5_base64, noise};
 
@@ -488,7 +488,8 @@ async fn invalid_locks_are_rejected_and_store_nothing() {
         .await;
     reply.refused(400, "InvalidArgument");
     world.expect_absent("/locked/k").await;
-    let sum = crate::wire::world::checksum(minikv::object::checksum::Algorithm::Crc32, b"data");
+    let sum =
+        crate::wire::world::checksum(minikv_model::object::checksum::Algorithm::Crc32, b"data");
     let summed = world
         .put("/locked/sum")
         .with(HOLD, "ON")

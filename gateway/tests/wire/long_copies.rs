@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use minikv_base::env::clock;
-use minikv_core::env::sim::{self, Latency, SimDisk};
+use minikv_sim as sim;
+use minikv_sim::{Latency, SimDisk};
 
 use crate::wire::encryption::{Kind, copying, writing};
 use crate::wire::world::{Call, Reply, World, md5_hex};

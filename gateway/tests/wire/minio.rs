@@ -1,11 +1,11 @@
 //! Requests that only MinIO's own tools send. An unsupported feature returns an error that names it
 //! and the minikv alternative.
 
-use minikv::auth::caller::Caller;
-use minikv::auth::principal::Principal;
-use minikv::object::requester::Requester;
-use minikv::ops::{WatchObjects, watch_objects};
-use minikv::tenancy::bucket::BucketRef;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::principal::Principal;
+use minikv_model::object::requester::Requester;
+use minikv_service::ops::{WatchObjects, watch_objects};
+use minikv_service::tenancy::bucket::BucketRef;
 
 use crate::wire::world::{ACCESS_KEY, Payload, World};
 

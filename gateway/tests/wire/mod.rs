@@ -34,7 +34,6 @@ mod objects;
 mod operations;
 mod policies;
 mod preserved;
-mod release_0_4;
 mod rewind;
 mod sessions;
 mod settings;

@@ -1,8 +1,8 @@
 //! Multipart uploads.
 
 use bytes::Bytes;
-use minikv::object::checksum::{Algorithm, ChecksumKind, of_parts};
-use minikv::object::etag::multipart_etag;
+use minikv_model::object::checksum::{Algorithm, ChecksumKind, of_parts};
+use minikv_model::object::etag::multipart_etag;
 
 use crate::wire::world::{Payload, World, checksum, md5_hex, noise};
 

@@ -1,6 +1,6 @@
 //! Objects: writing, reading, deleting.
 
-use minikv::object::checksum::Algorithm;
+use minikv_model::object::checksum::Algorithm;
 
 use crate::wire::world::{Payload, World, md5_hex, noise};
 

@@ -1,8 +1,8 @@
 //! Every S3 operation responds as documented in docs/reference/s3.md.
 
 use http::Method;
-use minikv::auth::principal::Principal;
-use minikv::tenancy::identity::rights::Rights;
+use minikv_model::auth::principal::Principal;
+use minikv_service::tenancy::identity::rights::Rights;
 
 use crate::process::five_nodes;
 use crate::wire::world::*;

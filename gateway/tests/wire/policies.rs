@@ -1,6 +1,6 @@
 //! Bucket policies: access for users other than the owner, including anonymous users.
 
-use minikv::auth::principal::Principal;
+use minikv_model::auth::principal::Principal;
 
 use super::world::*;
 

@@ -1,12 +1,12 @@
 //! Versions that keep their ID and time from another store.
 
-use minikv::auth::caller::Caller;
-use minikv::auth::canonical::encode;
-use minikv::auth::principal::Principal;
-use minikv::ops::{WatchObjects, watch_objects};
-use minikv::tenancy::bucket::BucketRef;
 use minikv_base::types::preserved::alias_of;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::canonical::encode;
+use minikv_model::auth::principal::Principal;
 use minikv_model::object::s3_event::{EventName, KeyForm, S3Event};
+use minikv_service::ops::{WatchObjects, watch_objects};
+use minikv_service::tenancy::bucket::BucketRef;
 
 use crate::wire::world::World;
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use minikv::auth::caller::Caller;
-use minikv::auth::principal::Principal;
-use minikv::ops::point_in_time::{PointInTime, browse_past, rewind};
-use minikv::tenancy::bucket::BucketRef;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::principal::Principal;
+use minikv_service::ops::point_in_time::{PastMoment, PastQuery, browse_past, rewind};
+use minikv_service::tenancy::bucket::BucketRef;
 
 use crate::wire::encryption::{Kind, expect, store};
 use crate::wire::world::{ACCESS_KEY, World, noise};
@@ -15,13 +15,13 @@ fn root() -> Caller {
     Caller::alone(Principal::root(ACCESS_KEY))
 }
 
-async fn now(world: &World) -> PointInTime {
+async fn now(world: &World) -> PastQuery {
     let at_ms = world.ops.now_ms();
     tokio::time::sleep(Duration::from_millis(5)).await;
-    PointInTime {
+    PastQuery {
         bucket: BucketRef::named("bucket"),
         prefix: String::new(),
-        at_ms,
+        at: PastMoment::Time(at_ms),
         after: String::new(),
     }
 }
@@ -122,7 +122,9 @@ async fn old_version_is_found_behind_more_than_a_page_of_newer_ones() {
     world.delete("/bucket/old/c").send().await;
     world.store("/bucket/new/d", "d").await;
 
-    let first = browse_past(&world.ops, &root(), &then).await.unwrap();
+    let first = browse_past(&world.ops, &root(), &then, false)
+        .await
+        .unwrap();
     let step = rewind(&world.ops, &root(), &then, false).await.unwrap();
     assert_eq!(
         (first.objects.len(), step.restored, step.unchanged),
@@ -130,7 +132,9 @@ async fn old_version_is_found_behind_more_than_a_page_of_newer_ones() {
     );
     assert_eq!(first.after, step.after);
     then.after = step.after.unwrap();
-    let second = browse_past(&world.ops, &root(), &then).await.unwrap();
+    let second = browse_past(&world.ops, &root(), &then, false)
+        .await
+        .unwrap();
     assert_eq!(
         (&*second.objects[0].key, second.folders),
         ("b2", vec!["old/".to_owned()])
@@ -178,9 +182,10 @@ async fn creation_time_is_accepted_to_the_second() {
     world.versioning("Enabled").await;
     let created = world.get("/").send().await.one("CreationDate");
     let mut then = now(&world).await;
-    then.at_ms = minikv::object::dates::parse_rfc3339(&created).unwrap() / 1_000 * 1_000;
+    let second_ms = minikv_model::object::dates::parse_rfc3339(&created).unwrap() / 1_000 * 1_000;
+    then.at = PastMoment::Time(second_ms);
     assert!(rewind(&world.ops, &root(), &then, true).await.is_ok());
-    then.at_ms -= 1;
+    then.at = PastMoment::Time(second_ms - 1);
     assert!(rewind(&world.ops, &root(), &then, true).await.is_err());
     world.stop().await;
 }

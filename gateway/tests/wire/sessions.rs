@@ -1,12 +1,12 @@
 //! Temporary credentials: issued by STS and used on the S3 port.
 
-use minikv::auth::principal::Principal;
-use minikv::auth::session::{self, Session};
-use minikv::tenancy::identity::access_keys::NewKey;
-use minikv::tenancy::identity::change::{StatusChange, UserRef};
-use minikv::tenancy::identity::rights::Rights;
-use minikv::tenancy::identity::users::NewUser;
-use minikv_core::env::clock;
+use minikv_base::env::clock;
+use minikv_model::auth::principal::Principal;
+use minikv_model::auth::session::{self, Session};
+use minikv_service::tenancy::identity::access_keys::NewKey;
+use minikv_service::tenancy::identity::change::{StatusChange, UserRef};
+use minikv_service::tenancy::identity::rights::Rights;
+use minikv_service::tenancy::identity::users::NewUser;
 use secrecy::ExposeSecret;
 
 use super::accounts::{refused_by, send_to_sts};
@@ -52,7 +52,7 @@ fn policy(action: &str, resource: &str) -> String {
     let text = format!(
         r#"{{"Version":"2012-10-17","Statement":{{"Effect":"Allow","Action":"{action}","Resource":"{resource}"}}}}"#
     );
-    minikv::auth::canonical::encode(&text, false)
+    minikv_model::auth::canonical::encode(&text, false)
 }
 
 async fn assume(world: &World, by: Keys, token: Option<&str>, policy: &str) -> Reply {
@@ -66,7 +66,7 @@ const ROOT: Keys = (ACCESS_KEY, SECRET_KEY);
 const OF_FILE: Keys = ("OFFILE", "a-users-secret");
 
 /// Creates a directory user with this policy in the tenant that owns `bucket`.
-async fn add_member(world: &World, policy: &str) -> Keys {
+pub(super) async fn add_member(world: &World, policy: &str) -> Keys {
     if let Some(cluster) = &world.cluster {
         world.use_key_ring_of_cluster().await;
         cluster.command(&["user", "create", "alice", "--policy", policy]);
@@ -306,7 +306,7 @@ async fn session_policy_may_mention_other_services() {
     let text = r#"{"Version":"2012-10-17","Statement":[
         {"Effect":"Allow","Action":"s3:GetO*","Resource":"arn:aws:s3:::bucket/*"},
         {"Effect":"Allow","Action":"kms:Decrypt","Resource":"*"}]}"#;
-    let encoded = minikv::auth::canonical::encode(text, false);
+    let encoded = minikv_model::auth::canonical::encode(text, false);
     let session = Temporary::of(&assume(&world, ROOT, None, &encoded).await);
     assert_eq!(session.send(world.get("/bucket/key")).await.status, 200);
     assert_eq!(session.send(world.put("/bucket/key")).await.status, 403);

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
-use minikv::auth::canonical;
-use minikv::auth::signature_v2::{self, V2Signature};
-use minikv::object::dates;
-use minikv::s3::service::S3Options;
-use minikv_core::env::clock;
+use minikv_base::env::clock;
+use minikv_model::auth::canonical;
+use minikv_model::auth::signature_v2::{self, V2Signature};
+use minikv_model::object::dates;
+use minikv_s3::service::S3Options;
 
 use crate::wire::world::*;
 

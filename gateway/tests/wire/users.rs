@@ -1,6 +1,6 @@
 //! Users: each can access only their own buckets.
 
-use minikv::auth::principal::Principal;
+use minikv_model::auth::principal::Principal;
 
 use super::world::*;
 

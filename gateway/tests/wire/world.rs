@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
-use minikv::auth::access_key::KeyStore;
-use minikv::object::encryption::ring::KeyRing;
-use minikv::ops::OpContext;
-use minikv::s3::service::{S3Options, S3Service};
-use minikv::serve::keyring::new_key;
-use minikv::store::lifecycle::LifecycleEvaluator;
-use minikv::store::{Conditions, Credentials, GatewayStore, NewContent, VersionSelector};
-use minikv_core::env::Env;
-use minikv_core::env::sim::SimDisk;
-use minikv_core::ids::TenantId;
-use minikv_core::kv::lifecycle::LifecycleCounts;
-use minikv_core::node::{Limits, Node, NodeOptions};
+use minikv_base::env::Env;
+use minikv_base::ids::TenantId;
+use minikv_cluster::kv::lifecycle::LifecycleCounts;
+use minikv_model::auth::access_key::KeyStore;
+use minikv_model::object::encryption::ring::KeyRing;
+use minikv_node::{Limits, Node, NodeOptions};
+use minikv_s3::service::{S3Options, S3Service};
+use minikv_server::keyring::new_key;
+use minikv_service::ops::OpContext;
+use minikv_service::store::lifecycle::LifecycleEvaluator;
+use minikv_service::store::{Conditions, Credentials, GatewayStore, NewContent, VersionSelector};
+use minikv_sim::SimDisk;
 use minikv_tests::Poller;
 
 use crate::process::five_nodes;
@@ -149,7 +149,7 @@ impl World {
 
     /// Replaces this test's key ring with the one that the nodes use to encrypt secret keys.
     pub async fn use_key_ring_of_cluster(&self) {
-        let ring = minikv::serve::cluster::keyring_sync::read(&self.node.kv()).await;
+        let ring = minikv_server::cluster::keyring_sync::read(&self.node.kv()).await;
         self.ops.replace_ring(ring.unwrap());
     }
 

@@ -36,15 +36,15 @@ pub struct Item {
     pub crc64: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Ask {
+pub struct BackupRequest {
     /// Identifies the backup.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "ask::What", tags = "2, 3, 4, 5, 6")]
-    pub what: ::core::option::Option<ask::What>,
+    #[prost(oneof = "backup_request::What", tags = "2, 3, 4, 5, 6")]
+    pub what: ::core::option::Option<backup_request::What>,
 }
-/// Nested message and enum types in `Ask`.
-pub mod ask {
+/// Nested message and enum types in `BackupRequest`.
+pub mod backup_request {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum What {
         #[prost(message, tag = "2")]

@@ -69,12 +69,12 @@ pub struct FragmentFile {
     pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Ask {
-    #[prost(oneof = "ask::What", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
-    pub what: ::core::option::Option<ask::What>,
+pub struct DriveRequest {
+    #[prost(oneof = "drive_request::What", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    pub what: ::core::option::Option<drive_request::What>,
 }
-/// Nested message and enum types in `Ask`.
-pub mod ask {
+/// Nested message and enum types in `DriveRequest`.
+pub mod drive_request {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum What {
         #[prost(message, tag = "1")]

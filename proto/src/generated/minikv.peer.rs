@@ -22,26 +22,26 @@ pub mod message {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Content {
         #[prost(message, tag = "8")]
-        Ask(super::Ask),
+        Request(super::PeerRequest),
         #[prost(message, tag = "9")]
         Reply(super::Reply),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Ask {
+pub struct PeerRequest {
     #[prost(uint32, tag = "1")]
     pub group: u32,
     /// How much longer the sender will wait for the response, in milliseconds. 0 if unspecified.
     #[prost(uint64, tag = "15")]
     pub within_ms: u64,
     #[prost(
-        oneof = "ask::What",
+        oneof = "peer_request::What",
         tags = "2, 3, 4, 5, 6, 7, 20, 21, 22, 23, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 54, 55, 56, 57"
     )]
-    pub what: ::core::option::Option<ask::What>,
+    pub what: ::core::option::Option<peer_request::What>,
 }
-/// Nested message and enum types in `Ask`.
-pub mod ask {
+/// Nested message and enum types in `PeerRequest`.
+pub mod peer_request {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum What {
         #[prost(message, tag = "2")]
@@ -107,13 +107,13 @@ pub mod ask {
         GoOn(super::GoOn),
         /// To the node, not to a group.
         #[prost(message, tag = "52")]
-        Backup(super::super::backup::Ask),
+        Backup(super::super::backup::BackupRequest),
         /// To the node, not to a group.
         #[prost(message, tag = "54")]
         Report(super::Report),
         /// To the node, not to a group.
         #[prost(message, tag = "55")]
-        Drive(super::super::drive::Ask),
+        Drive(super::super::drive::DriveRequest),
         /// To the node, not to a group.
         #[prost(message, tag = "56")]
         ReadTerms(super::ReadTerms),
@@ -169,17 +169,17 @@ pub mod reply {
         #[prost(message, tag = "41")]
         Confirmed(super::Confirmed),
         #[prost(message, tag = "42")]
-        Members(super::MembersAre),
+        Members(super::MembersResponse),
         #[prost(message, tag = "43")]
-        Directory(super::DirectoryIs),
+        Directory(super::DirectoryResponse),
         #[prost(message, tag = "44")]
         Joined(super::Joined),
         #[prost(message, tag = "45")]
-        Rows(super::RowsAre),
+        Rows(super::RowsResponse),
         #[prost(message, tag = "46")]
-        Versions(super::VersionsAre),
+        Versions(super::VersionsResponse),
         #[prost(message, tag = "47")]
-        Leading(super::LeadingAre),
+        Leading(super::LeadingResponse),
         #[prost(message, tag = "48")]
         HandedOver(super::HandedOver),
         #[prost(message, tag = "49")]
@@ -607,6 +607,9 @@ pub struct Boot {
     /// receiver has already recorded them.
     #[prost(fixed64, tag = "7")]
     pub known_digest: u64,
+    /// The newest cluster version that the sender supports. 0 from release 0.6 and earlier.
+    #[prost(uint32, tag = "8")]
+    pub newest: u32,
 }
 /// The cluster lost its majority, and an operator let some nodes continue without the others.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -665,6 +668,9 @@ pub struct Booted {
     /// Digest of `table` and `addresses`, which are omitted if this equals `Boot.known_digest`.
     #[prost(fixed64, tag = "7")]
     pub digest: u64,
+    /// The newest cluster version that the sender supports. 0 from release 0.6 and earlier.
+    #[prost(uint32, tag = "8")]
+    pub newest: u32,
 }
 /// A periodic heartbeat from a gateway. Its other requests are not served until it has sent one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -832,7 +838,7 @@ pub struct Confirmed {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Members {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct MembersAre {
+pub struct MembersResponse {
     #[prost(uint64, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<u64>,
     /// The members are unknown. The text gives the reason.
@@ -862,7 +868,7 @@ pub struct Scan {
 }
 /// As many gets, and then scans, as fit, in the order of the request.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RowsAre {
+pub struct RowsResponse {
     #[prost(message, repeated, tag = "1")]
     pub gets: ::prost::alloc::vec::Vec<Got>,
     #[prost(message, repeated, tag = "2")]
@@ -908,7 +914,7 @@ pub struct Directory {
     pub known_digest: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct DirectoryIs {
+pub struct DirectoryResponse {
     #[prost(message, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<super::row::Node>,
     #[prost(message, repeated, tag = "2")]
@@ -931,6 +937,9 @@ pub struct DirectoryIs {
     /// `DriveSettings.revision`, as far as the sender knows.
     #[prost(uint64, tag = "8")]
     pub drives_revision: u64,
+    /// The newest cluster version that the sender supports. 0 from release 0.6 and earlier.
+    #[prost(uint32, tag = "9")]
+    pub newest: u32,
 }
 /// Requests the cluster versions that the node supports.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -941,7 +950,7 @@ pub struct Versions {
     pub keep: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct VersionsAre {
+pub struct VersionsResponse {
     /// The newest supported version. If it is lower than `keep`, nothing was changed.
     #[prost(uint32, tag = "1")]
     pub newest: u32,
@@ -950,7 +959,7 @@ pub struct VersionsAre {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leading {}
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct LeadingAre {
+pub struct LeadingResponse {
     #[prost(message, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<Led>,
     /// Whether the node is eligible to lead more groups.

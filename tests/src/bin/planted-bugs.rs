@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use clap::Parser;
-use minikv_core::planted::VARIABLE;
+use minikv_base::planted::VARIABLE;
 use minikv_tests::planted::{self, CaughtBy, PlantedBug};
 use minikv_tests::planted_check::{Run, verdict};
 use minikv_tests::planted_edits::update_copy;

@@ -11,9 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::kv::{Bucket, Conditions, Kv, KvError, NewContent, NewVersion, Refusal};
-use minikv_core::kv::{Staged, VersionSelector};
+use minikv_base::env::clock;
+use minikv_cluster::kv::{
+    Bucket, Conditions, Kv, KvError, NewContent, NewVersion, Refusal, Staged, VersionSelector,
+};
 
 use super::clients::{BUCKET, Clients, RequestResult};
 use super::history::Value;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use minikv_core::env::clock;
-use minikv_core::kv::{Bucket, Kv, KvError};
-use minikv_core::node::{ClusterNode, Node, NodeState};
+use minikv_base::env::clock;
+use minikv_cluster::kv::{Bucket, Kv, KvError};
+use minikv_node::{ClusterNode, Node, NodeState};
 
 use super::clients::BUCKET;
 use super::trace::now;

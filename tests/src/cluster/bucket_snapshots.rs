@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use minikv_core::env::{clock, task};
-use minikv_core::ids::VShard;
-use minikv_core::kv::{
+use minikv_base::env::{clock, task};
+use minikv_base::ids::VShard;
+use minikv_cluster::kv::{
     Bucket, Conditions, CreateBucket, Kv, KvError, ListItem, ListRequest, NewContent, NewVersion,
     Refusal, TransactChange, TransactWrite, Version, VersionId, VersionSelector, Versioning,
 };

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::kv::{
+use minikv_base::env::clock;
+use minikv_cluster::kv::{
     Bucket, Conditions, CreateBucket, CreateBucketError, KvError, Refusal, VersionSelector,
     Versioning,
 };

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::kv::{
+use minikv_base::env::clock;
+use minikv_cluster::kv::{
     Bucket, Check, Conditions, KeyCondition, Kv, KvError, NewVersion, Refusal, TransactChange,
     TransactWrite, VersionSelector,
 };

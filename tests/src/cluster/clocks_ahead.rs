@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::kv::{
+use minikv_base::env::clock;
+use minikv_cluster::kv::{
     Bucket, Conditions, CreateBucket, CreateBucketError, KvError, Lock, LockChange, LockMode,
     NewContent, NewVersion, Refusal, Retention, VersionId, VersionSelector, Versioning,
 };

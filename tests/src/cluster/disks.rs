@@ -15,7 +15,7 @@
 
 use std::path::{Path, PathBuf};
 
-use minikv_core::env::sim::SimDisk;
+use minikv_sim::SimDisk;
 
 use crate::lost_files::{LOSSES, Loss, used_segments};
 use crate::on_disk::{Record, Spot, SpotKind, settled, spots};

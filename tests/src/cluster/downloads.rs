@@ -12,8 +12,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
-use minikv_core::env::{clock, task};
-use minikv_core::kv::{Bucket, Conditions, ContentStream, Kv, KvError, Refusal, VersionSelector};
+use minikv_base::env::{clock, task};
+use minikv_cluster::kv::{
+    Bucket, Conditions, ContentStream, Kv, KvError, Refusal, VersionSelector,
+};
 
 use super::history::Value;
 use super::nodes::Nodes;

@@ -5,9 +5,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use minikv_core::drives::{DriveCommandError, DriveCondition, FlushMark, SchemeChoice};
-use minikv_core::env::clock;
-use minikv_core::node::{Node, PackRows};
+use minikv_base::env::clock;
+use minikv_node::drives::{DriveCommandError, DriveCondition, FlushMark, SchemeChoice};
+use minikv_node::{Node, PackRows};
 use minikv_sim::MountHealth;
 
 use super::Simulation;

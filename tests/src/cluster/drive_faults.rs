@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use minikv_core::drives::{FlushMark, SchemeChoice};
-use minikv_core::env::{clock, task};
+use minikv_base::env::{clock, task};
+use minikv_node::drives::{FlushMark, SchemeChoice};
 use minikv_sim::MountHealth;
 
 use super::drives::{empty_drive, leave_free, path};

@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use minikv_core::drives::PackLimits;
-use minikv_core::env::sim::{PowerCut, SimDisk};
-use minikv_sim::{MountHealth, SimMounts};
+use minikv_node::drives::PackLimits;
+use minikv_sim::{MountHealth, PowerCut, SimDisk, SimMounts};
 
 use super::nodes::usual_latency;
 

@@ -19,9 +19,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use minikv_core::env::clock;
-use minikv_core::ids::{BucketId, VShard};
-use minikv_core::kv::{
+use minikv_base::env::clock;
+use minikv_base::ids::{BucketId, VShard};
+use minikv_cluster::kv::{
     AccountId, Bucket, Conditions, CreateBucket, CreateBucketError, Kv, KvError, Limit,
     QuotaAmount, Refusal, VersionSelector, Versioning,
 };

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use minikv_core::env::sim::SimNet;
-use minikv_sim::LinkConditions;
+use minikv_sim::{LinkConditions, SimNet};
 
 use crate::rng::Rng;
 

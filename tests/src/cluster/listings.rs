@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use minikv_core::kv::{ListItem, ListPage, ListRequest};
+use minikv_cluster::kv::{ListItem, ListPage, ListRequest};
 
 use super::clients::{Clients, RequestResult};
 use super::downloads;

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use minikv_core::env::sim::outside_scopes;
+use minikv_sim::outside_scopes;
 use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::FmtContext;
@@ -57,7 +57,7 @@ impl std::io::Write for Logs {
 
 impl Logs {
     /// Starts collecting in this process. `filter` is as in `RUST_LOG`, for example
-    /// `minikv_core=debug`.
+    /// `minikv_cluster=debug`.
     ///
     /// # Errors
     /// If the filter is invalid, or logs are already being collected.

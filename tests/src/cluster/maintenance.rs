@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::PowerCut;
+use minikv_base::env::clock;
+use minikv_sim::PowerCut;
 
 use super::faults::{Fault, Faults};
 use super::nodes::Nodes;

@@ -70,11 +70,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use minikv_core::env::sim::{NetworkConditions, Sim, SimNet};
-use minikv_core::env::{clock, task};
-use minikv_core::kv::{Bucket, CreateBucket, CreateBucketError, Versioning};
-use minikv_core::node::{Limits as NodeLimits, Node, ReferenceCache};
-use minikv_sim::Machine;
+use minikv_base::env::{clock, task};
+use minikv_cluster::kv::{Bucket, CreateBucket, CreateBucketError, Versioning};
+use minikv_node::{Limits as NodeLimits, Node, ReferenceCache};
+use minikv_sim::{Machine, NetworkConditions, Sim, SimNet};
 use parking_lot::Mutex;
 
 use self::abandoned_uploads::AbandonedUploads;

@@ -11,15 +11,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
-use minikv_core::drives::DriveOptions;
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Fault, Latency, OpKind, PowerCut, Scope, SimDisk, SimNet};
-use minikv_core::env::{Env, task};
-use minikv_core::kv::Kv;
-use minikv_core::node::{
+use minikv_base::env::{Env, clock, task};
+use minikv_cluster::kv::Kv;
+use minikv_node::drives::DriveOptions;
+use minikv_node::{
     Cluster, ClusterVersion, Founders, Joining, Limits, MemberRole, Node, NodeOptions,
     ReplicaStatus,
 };
+use minikv_sim::{Fault, Latency, OpKind, PowerCut, Scope, SimDisk, SimNet};
 use parking_lot::Mutex;
 
 use super::drives::{NodeDrives, small_packs};
@@ -122,7 +121,7 @@ fn empty_disk(seed: u64) -> SimDisk {
 fn options(this: u64, founders: u64, limits: Limits) -> NodeOptions {
     NodeOptions {
         data_groups: DATA_GROUPS,
-        // As if an older build had founded it, so that runs cover the upgrade too.
+        // As if an older build had founded it, so that runs cover the migration too.
         max_initial_version: Some(ClusterVersion::FIRST),
         cluster: Some(match this <= founders {
             true => Cluster::Found(Founders {

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
-use minikv_core::env::clock;
-use minikv_core::kv::{
+use minikv_base::env::clock;
+use minikv_base::types::content::Content;
+use minikv_cluster::kv::{
     Bucket, Completed, Conditions, Kv, KvError, ListItem, ListRequest, NewContent, NewPart,
     NewVersion, Refusal, StageWriter, UploadId, Version, Written,
 };
-use minikv_core::types::content::Content;
 
 use super::history::Value;
 

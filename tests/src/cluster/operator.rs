@@ -10,8 +10,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::node::{ClusterError, ClusterNode, MemberRole, Node, NodeState};
+use minikv_base::env::clock;
+use minikv_node::{ClusterError, ClusterNode, MemberRole, Node, NodeState};
 
 use super::drive_audit::{reset_scheme_if_too_wide, restore_if_all_failed};
 use super::nodes::Nodes;

@@ -8,9 +8,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::SentMessage;
-use minikv_proto::peer::{self, appended, message::Content, reply};
+use minikv_base::env::clock;
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::{self, appended, reply};
+use minikv_sim::SentMessage;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::oneshot;

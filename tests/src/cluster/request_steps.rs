@@ -17,11 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Delivery, SentMessage};
-use minikv_proto::entry::{self, entry::Body};
-use minikv_proto::peer::{self, appended, ask, frame_stored, message::Content, reply};
-use minikv_proto::row;
+use minikv_base::env::clock;
+use minikv_proto::entry::entry::Body;
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::{self, appended, frame_stored, peer_request, reply};
+use minikv_proto::{entry, row};
+use minikv_sim::{Delivery, SentMessage};
 use minikv_state::command::Command;
 use parking_lot::Mutex;
 use prost::Message;
@@ -148,7 +149,7 @@ impl RequestSteps {
         let mut seen = self.seen.lock();
         let asker = (flight.from, message.boot, message.number);
         let keep = match message.content {
-            Some(Content::Ask(ask)) => seen.ask(flight, asker, ask),
+            Some(Content::Request(ask)) => seen.ask(flight, asker, ask),
             Some(Content::Reply(reply)) => {
                 let asker = (flight.to, message.asked_in_boot, message.number);
                 seen.reply(flight, asker, reply)
@@ -215,17 +216,17 @@ impl StepTracker {
         &mut self,
         flight: SentMessage<'_>,
         asker: (u64, u64, u64),
-        ask: peer::Ask,
+        ask: peer::PeerRequest,
     ) -> Option<u64> {
         if self.asked.len() > MAX_REQUESTS {
             self.asked.clear();
         }
         let group = ask.group;
         match ask.what? {
-            ask::What::Append(append) if append.entries.is_empty() => {
+            peer_request::What::Append(append) if append.entries.is_empty() => {
                 self.keeps(Hold::Commits(u16::try_from(group).ok()?))
             }
-            ask::What::Append(append) => {
+            peer_request::What::Append(append) => {
                 let mut steps = Vec::new();
                 for entry in append.entries {
                     let index = entry.id.map_or(0, |id| id.index);
@@ -245,7 +246,7 @@ impl StepTracker {
                 }
                 None
             }
-            ask::What::Propose(propose) => {
+            peer_request::What::Propose(propose) => {
                 let known = self.entry(group, 0, &propose.entry)?;
                 self.step_reached(
                     (known.step, StepProgress::Sent),
@@ -257,7 +258,7 @@ impl StepTracker {
                 self.asked.insert(asker, asked);
                 self.keeps_proposal(asker, group, &known)
             }
-            ask::What::StoreFrame(_) => {
+            peer_request::What::StoreFrame(_) => {
                 self.step_reached(
                     (ProtocolStep::Frame, StepProgress::Sent),
                     flight,
@@ -267,7 +268,7 @@ impl StepTracker {
                 self.asked.insert(asker, PendingStepRequest::Frame(group));
                 self.keeps(Hold::Frames(flight.to))
             }
-            ask::What::FetchFrame(_) => self.keeps(Hold::Frames(flight.from)),
+            peer_request::What::FetchFrame(_) => self.keeps(Hold::Frames(flight.from)),
             _ => None,
         }
     }

@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{PowerCut, run};
-use minikv_core::node::Limits;
+use minikv_base::env::clock;
+use minikv_node::Limits;
+use minikv_sim::{PowerCut, run};
 
 use super::SimulationOutcome;
 use super::nodes::snapshots::RestoredDisks;

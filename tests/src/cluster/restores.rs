@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::ids::GroupId;
+use minikv_base::env::clock;
+use minikv_base::ids::GroupId;
 
 use super::nodes::snapshots::RestoredDisks;
 use super::storm::Storm;

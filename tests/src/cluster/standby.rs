@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_core::env::{clock, task};
+use minikv_base::env::{clock, task};
 use minikv_node::Node;
 use minikv_node::standby::{PromoteOptions, Standby, StandbyError, promote};
 use minikv_sim::{PowerCut, Scope, SimDisk};

@@ -6,10 +6,8 @@
 
 use std::time::Duration;
 
-use minikv_core::env::sim::{
-    Fault as DiskFault, Latency, NetworkConditions, OpKind, PowerCut, SimNet,
-};
-use minikv_core::env::{clock, task};
+use minikv_base::env::{clock, task};
+use minikv_sim::{Fault as DiskFault, Latency, NetworkConditions, OpKind, PowerCut, SimNet};
 
 use super::faults::{ALL, Fault, Faults, TRIGGERED};
 use super::nodes::{Nodes, crash_choice, usual_latency};

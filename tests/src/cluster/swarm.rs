@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use minikv_core::node::Limits;
+use minikv_node::Limits;
 use minikv_sim::Machine;
 
 use super::SimulationPlan;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Latency, SimNet};
-use minikv_core::ids::VShard;
-use minikv_core::kv::{Bucket, CreateBucket, Kv, KvError, VersionSelector, Versioning};
-use minikv_core::node::{Limits, Node};
+use minikv_base::env::clock;
+use minikv_base::ids::VShard;
+use minikv_cluster::kv::{Bucket, CreateBucket, Kv, KvError, VersionSelector, Versioning};
+use minikv_node::{Limits, Node};
+use minikv_sim::{Latency, SimNet};
 
 use crate::Poller;
 use crate::client::TENANT;

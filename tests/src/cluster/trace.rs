@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use minikv_core::env::clock;
+use minikv_base::env::clock;
 use parking_lot::Mutex;
 
 use super::rare_states::RareState;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Latency, PowerCut, SimNet};
+use minikv_base::env::clock;
+use minikv_sim::{Latency, PowerCut, SimNet};
 
 use super::faults::Fault;
 use super::nodes::{Nodes, crash_choice, usual_latency};

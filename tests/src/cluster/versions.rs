@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::kv::{
+use minikv_base::env::clock;
+use minikv_cluster::kv::{
     Bucket, Conditions, Kv, KvError, ListItem, ListRequest, NewVersion, Refusal, Version,
     VersionId, VersionSelector, Versioning,
 };

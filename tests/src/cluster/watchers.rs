@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::kv::{ChangeFilter, ChangesError, ChangesPage, FeedToken, Kv, KvError};
+use minikv_base::env::clock;
+use minikv_cluster::kv::{ChangeFilter, ChangesError, ChangesPage, FeedToken, Kv, KvError};
 use parking_lot::Mutex;
 
 use super::clients::{Clients, REQUEST_TIMEOUT, RequestResult};

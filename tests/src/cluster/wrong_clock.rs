@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::ids::UploadId;
-use minikv_core::kv::{Bucket, Kv, KvError, Refusal};
+use minikv_base::env::clock;
+use minikv_base::ids::UploadId;
+use minikv_cluster::kv::{Bucket, Kv, KvError, Refusal};
 
 use super::Simulation;
 use super::faults::Fault;

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::SentMessage;
-use minikv_proto::peer::{self, appended, ask, message::Content, reply};
+use minikv_base::env::clock;
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::{self, appended, peer_request, reply};
+use minikv_sim::SentMessage;
 use parking_lot::Mutex;
 use prost::Message;
 
@@ -64,18 +65,18 @@ impl Agreement {
         let mut seen = self.seen.lock();
         let (number, boot) = (message.number, message.boot);
         match message.content {
-            Some(Content::Ask(peer::Ask {
+            Some(Content::Request(peer::PeerRequest {
                 group,
                 what: Some(what),
                 ..
             })) => match what {
-                ask::What::Append(append) => seen.append(flight.from, group, append),
-                ask::What::Vote(vote) => {
+                peer_request::What::Append(append) => seen.append(flight.from, group, append),
+                peer_request::What::Vote(vote) => {
                     seen.asked
                         .insert((flight.from, boot, number), (group, None));
                     seen.campaign(flight.from, group, vote, &self.memberships);
                 }
-                ask::What::PreVote(vote) => {
+                peer_request::What::PreVote(vote) => {
                     let term = vote.vote.map_or(0, |vote| vote.term);
                     seen.asked
                         .insert((flight.from, boot, number), (group, Some(term)));

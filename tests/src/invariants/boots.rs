@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minikv_core::env::sim::SentMessage;
-use minikv_proto::peer::{self, appended::Outcome, ask, message::Content, reply};
+use minikv_proto::peer::appended::Outcome;
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::{self, peer_request, reply};
+use minikv_sim::SentMessage;
 use parking_lot::Mutex;
 use prost::Message;
 
@@ -52,9 +54,9 @@ impl Boots {
         let memberships = &self.memberships;
         let this = (flight.from, message.boot);
         match message.content {
-            Some(Content::Ask(peer::Ask { what, .. })) => match what {
-                Some(ask::What::Boot(boot)) => seen.runs(this, boot.nonce),
-                Some(ask::What::Vote(_)) => seen.counts(this, "campaigns", memberships),
+            Some(Content::Request(peer::PeerRequest { what, .. })) => match what {
+                Some(peer_request::What::Boot(boot)) => seen.runs(this, boot.nonce),
+                Some(peer_request::What::Vote(_)) => seen.counts(this, "campaigns", memberships),
                 _ => {}
             },
             Some(Content::Reply(peer::Reply { what })) => match what {

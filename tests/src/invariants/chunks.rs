@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use minikv_core::node::{Node, ReferenceCache};
+use minikv_node::{Node, ReferenceCache};
 
 /// Time allowed for the second guarantee: stages without progress are abandoned, and freed chunks
 /// are released 15 s later.
@@ -28,9 +28,7 @@ pub fn check(node: u64, running: &Node, lost: &[u64]) -> Vec<String> {
 
 /// Chunks that a node lacks and that are not on the list of missing copies.
 pub fn unlisted(node: u64, running: &Node, cache: &mut ReferenceCache) -> Vec<String> {
-    let gaps = running
-        .unlisted_missing_frames_with(cache)
-        .unwrap_or_default();
+    let gaps = running.unlisted_missing_frames(cache).unwrap_or_default();
     let lines = gaps.into_iter().take(SHOWN);
     lines
         .map(|what| {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minikv_core::node::{Node, ReplicaStatus};
+use minikv_node::{Node, ReplicaStatus};
 
 /// Reports replicas whose digest does not match their rows.
 pub fn recounted(node: u64, running: &Node) -> Vec<String> {

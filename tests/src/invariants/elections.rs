@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use minikv_core::env::clock::Instant;
+use minikv_base::env::clock::Instant;
 
 const WINDOW: Duration = Duration::from_secs(60);
 /// A single member that campaigns at every election timeout reaches about 100.
@@ -37,7 +37,7 @@ pub fn check(before: &BTreeMap<u32, u64>, after: &BTreeMap<u32, u64>) -> Vec<Str
 
 #[cfg(test)]
 mod tests {
-    use minikv_core::env::clock;
+    use minikv_base::env::clock;
 
     use super::*;
 

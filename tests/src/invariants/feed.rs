@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use minikv_core::ids::{BucketId, GroupId};
-use minikv_core::kv::{ChangeKind, FeedPosition, KeyChange, Revision, VersionId};
+use minikv_base::ids::{BucketId, GroupId};
+use minikv_cluster::kv::{ChangeKind, FeedPosition, KeyChange, Revision, VersionId};
 
 /// Changes, keyed by their position in the feed.
 pub type ReceivedChanges = BTreeMap<(GroupId, FeedPosition), KeyChange>;
@@ -75,7 +75,7 @@ fn apply(versions: &mut Vec<ReplayedVersion>, change: &KeyChange) {
 
 #[cfg(test)]
 mod tests {
-    use minikv_core::kv::ChangeCause;
+    use minikv_cluster::kv::ChangeCause;
 
     use super::*;
 

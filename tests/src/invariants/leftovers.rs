@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use minikv_core::kv::KvError;
-use minikv_core::node::Node;
+use minikv_cluster::kv::KvError;
+use minikv_node::Node;
 
 /// Reports leftovers on the replicas of these nodes.
 pub fn check(nodes: &[Arc<Node>]) -> Vec<String> {

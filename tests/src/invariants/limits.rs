@@ -7,7 +7,7 @@
 //!
 //! Elsewhere: the clients (`cluster::limits`).
 
-use minikv_core::kv::{Limit, QuotaAmount};
+use minikv_cluster::kv::{Limit, QuotaAmount};
 
 use crate::cluster::history::NEVER;
 use crate::cluster::limits::{LimitCall, LimitOwner, LimitRequest, LimitResponse};

@@ -80,7 +80,7 @@ pub fn check(calls: &[LockCall]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use minikv_core::kv::Revision;
+    use minikv_cluster::kv::Revision;
 
     use super::*;
 

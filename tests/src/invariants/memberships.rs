@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minikv_core::env::sim::SentMessage;
-use minikv_proto::peer::{self, ask, message::Content};
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::{self, peer_request};
+use minikv_sim::SentMessage;
 use parking_lot::Mutex;
 use prost::Message;
 
@@ -59,9 +60,9 @@ impl Memberships {
         let Ok(message) = peer::Message::decode(flight.message.clone()) else {
             return;
         };
-        let Some(Content::Ask(peer::Ask {
+        let Some(Content::Request(peer::PeerRequest {
             group,
-            what: Some(ask::What::Append(append)),
+            what: Some(peer_request::What::Append(append)),
             ..
         })) = message.content
         else {

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crc_fast::CrcAlgorithm;
-use minikv_core::env::sim::SimDisk;
-use minikv_core::node::PackRows;
+use minikv_node::PackRows;
 use minikv_proto::drive::Label;
+use minikv_sim::SimDisk;
 use minikv_state::read::StoredPack;
 use minikv_storage::drive::{PackTrailer, SlotBlocks};
 use minikv_storage::erasure::Codec;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::kv::{Bucket, Kv, KvError, VersionSelector};
+use minikv_base::env::clock;
+use minikv_cluster::kv::{Bucket, Kv, KvError, VersionSelector};
 
 use crate::cluster::nodes::Nodes;
 use crate::cluster::objects;

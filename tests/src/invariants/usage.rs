@@ -2,7 +2,7 @@
 //! clients, nothing is reserved for later writes.
 
 use bytes::Bytes;
-use minikv_core::kv::{Bucket, Kv, KvError, ListItem, ListRequest, Usage, VersionId};
+use minikv_cluster::kv::{Bucket, Kv, KvError, ListItem, ListRequest, Usage, VersionId};
 
 /// Compares the counts with a listing of all versions and markers.
 pub async fn check(kv: &Kv, bucket: &Bucket) -> Result<Vec<String>, KvError> {

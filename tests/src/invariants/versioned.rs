@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minikv_core::kv::{VersionId, Versioning};
+use minikv_cluster::kv::{VersionId, Versioning};
 
 use super::order::{self, OrderSearchResult, SequentialSpec};
 use crate::cluster::history::NEVER;

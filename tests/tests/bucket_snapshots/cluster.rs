@@ -5,20 +5,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use minikv_core::env::sim::{Delivery, Sim, SimNet};
-use minikv_core::env::{clock, task};
-use minikv_core::kv::{Bucket, KvError, VersionSelector};
-use minikv_core::node::{ClusterVersion, GatewayTokens};
+use minikv_base::env::{clock, task};
+use minikv_cluster::kv::{Bucket, KvError, VersionSelector};
+use minikv_node::GatewayTokens;
 use minikv_proto::bucket_snapshot::SnapshotSchedule;
-use minikv_proto::peer::{self, ask, message::Content};
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::{self, peer_request};
+use minikv_sim::{Delivery, Sim};
 use minikv_state::bucket_snapshots::catalog::SnapshotError;
 use minikv_tests::cluster::bucket_snapshots::{
     check_consistent, erase_history, pair, read, versioned_bucket, write_in_order, write_together,
 };
-use minikv_tests::cluster::nodes::Nodes;
 use minikv_tests::cluster::objects::put_bytes;
 use minikv_tests::cluster::three_nodes::ThreeNodes;
-use minikv_tests::cluster::trace::Trace;
 use prost::Message;
 
 use super::{names, sleep_secs};
@@ -54,11 +53,11 @@ async fn gateway(cluster: &ThreeNodes) -> Gateway {
 fn lose(
     cluster: &ThreeNodes,
     group: u32,
-    is_lost: impl Fn(u64, u64, &ask::What) -> bool + Send + 'static,
+    is_lost: impl Fn(u64, u64, &peer_request::What) -> bool + Send + 'static,
 ) {
     cluster.net.tap(move |sent| {
         match peer::Message::decode(sent.message.clone()).unwrap().content {
-            Some(Content::Ask(ask))
+            Some(Content::Request(ask))
                 if ask.group == group
                     && ask
                         .what
@@ -151,9 +150,9 @@ fn snapshot_never_shows_only_the_second_of_two_writes() {
         let queue = held.clone();
         cluster.net.tap(move |sent| {
             match peer::Message::decode(sent.message.clone()).unwrap().content {
-                Some(Content::Ask(peer::Ask {
+                Some(Content::Request(peer::PeerRequest {
                     group: 2,
-                    what: Some(ask::What::Propose(_)),
+                    what: Some(peer_request::What::Propose(_)),
                     ..
                 })) if sent.from > 3 => {
                     queue
@@ -193,7 +192,7 @@ fn creation_gives_up_on_a_silent_group_and_writes_resume() {
         let (cluster, bucket) = start().await;
         let kv = cluster.node(cluster.roles(2).1[0]).kv();
         lose(&cluster, 2, |_, _, what| {
-            matches!(what, ask::What::Propose(_))
+            matches!(what, peer_request::What::Propose(_))
         });
         let began = clock::now();
         let result = kv.create_snapshot(bucket.id, None).await;
@@ -218,7 +217,7 @@ fn writes_resume_after_the_coordinator_dies() {
         let (cluster, bucket) = start().await;
         let (gateway, kv) = (gateway(&cluster).await, cluster.node(1).kv());
         lose(&cluster, 2, |from, _, what| {
-            from > 3 && matches!(what, ask::What::Propose(_))
+            from > 3 && matches!(what, peer_request::What::Propose(_))
         });
         let through = gateway.node.kv();
         gateway
@@ -230,25 +229,6 @@ fn writes_resume_after_the_coordinator_dies() {
         write_together(&kv, &bucket, "0", Some(2)).await.unwrap();
         assert_eq!(began.elapsed().as_secs(), 2);
         assert_eq!(names(&kv, &bucket).await, [""; 0]);
-    });
-}
-
-#[test]
-fn cluster_with_an_older_node_refuses_snapshots() {
-    Sim::new(1).run(async {
-        let nodes = Nodes::new(1, 3, SimNet::new(1), Trace::default());
-        nodes.set_newest_version(3, ClusterVersion(17));
-        (1..=3).for_each(|node| nodes.start(node));
-        sleep_secs(5).await;
-        let kv = nodes.running(1).unwrap().kv();
-        let bucket = versioned_bucket(&kv).await.unwrap();
-        let error = kv
-            .create_snapshot(bucket.id, None)
-            .await
-            .unwrap_err()
-            .to_string();
-        assert!(error.contains("minikv cluster upgrade"), "{error}");
-        kv.set_snapshot_schedule(bucket.id, None).await.unwrap();
     });
 }
 

@@ -7,10 +7,10 @@ mod schedules;
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::SimDisk;
-use minikv_core::kv::{Bucket, Kv};
-use minikv_core::node::NodeOptions;
+use minikv_base::env::clock;
+use minikv_cluster::kv::{Bucket, Kv};
+use minikv_node::NodeOptions;
+use minikv_sim::SimDisk;
 use minikv_tests::client::SharedOracle;
 use minikv_tests::cluster::nodes::usual_latency;
 use minikv_tests::world::World;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Sim, SimDisk};
-use minikv_core::ids::GroupId;
-use minikv_core::kv::Bucket;
-use minikv_core::node::recover;
+use minikv_base::env::clock;
+use minikv_base::ids::GroupId;
+use minikv_cluster::kv::Bucket;
+use minikv_node::recover;
+use minikv_sim::{Sim, SimDisk};
 use minikv_state::bucket_snapshots::catalog::SnapshotError;
 use minikv_tests::cluster::bucket_snapshots::{
     erase_history, read, versioned_bucket, write_together,

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Scope, Sim};
-use minikv_core::kv::lifecycle::{Due, Lifecycle, Rank, Rules, StoredVersion, UnreadableRules};
-use minikv_core::kv::{Bucket, Kv};
-use minikv_core::node::Node;
+use minikv_base::env::clock;
+use minikv_cluster::kv::lifecycle::{Due, Lifecycle, Rank, Rules, StoredVersion, UnreadableRules};
+use minikv_cluster::kv::{Bucket, Kv};
+use minikv_node::Node;
 use minikv_proto::bucket_snapshot::SnapshotSchedule;
+use minikv_sim::{Scope, Sim};
 use minikv_state::bucket_snapshots::catalog::MAX_SNAPSHOTS;
 use minikv_tests::cluster::bucket_snapshots::{
     check_contents, pair, read, versioned_bucket, versions, write_together,

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use minikv_core::drives::DriveCondition;
-use minikv_core::env::clock;
-use minikv_core::ids::DriveId;
-use minikv_core::node::PackRows;
+use minikv_base::env::clock;
+use minikv_base::ids::DriveId;
+use minikv_node::PackRows;
+use minikv_node::drives::DriveCondition;
 use minikv_sim::{MountHealth, Poller, run};
 use minikv_tests::cluster::drive_audit::{compare, flush, restore_if_all_failed, settle};
 use minikv_tests::cluster::drives::empty_drive;

@@ -5,12 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::{join, join_all};
-use minikv_core::drives::{DriveCondition, PackLimits, SchemeChoice};
-use minikv_core::env::clock;
-use minikv_core::kv::{
-    AccountId, ClusterVersion, Conditions, KvError, Limit, Lock, NewContent, NewPart, NewVersion,
-    StageWriter, VersionSelector,
+use minikv_base::env::clock;
+use minikv_cluster::kv::{
+    AccountId, Conditions, KvError, Limit, Lock, NewContent, NewPart, NewVersion, StageWriter,
+    VersionSelector,
 };
+use minikv_node::drives::{DriveCondition, PackLimits, SchemeChoice};
 use minikv_sim::{MountHealth, run};
 use minikv_tests::cluster::drives::{CAPACITY, path};
 use minikv_tests::invariants::packs::fragment_files;
@@ -185,20 +185,6 @@ fn smaller_body_goes_to_the_drives_only_while_the_log_is_busy() {
             assert!(machine.get(2).await.unwrap() == content(2, len));
         });
     }
-}
-
-#[test]
-fn store_at_an_older_cluster_version_uses_the_log() {
-    run(4, async {
-        let mut older = options(3);
-        older.newest_version = ClusterVersion(12);
-        let machine = Machine::ready(older).await;
-        let machine = Machine::start(machine.kill(), options(3)).await.unwrap();
-        machine.flush().await;
-        machine.append_all(&[1]).await;
-        assert_eq!(machine.status().await.loose_bytes, LEN);
-        assert_eq!(machine.node.kv().cluster_version(), ClusterVersion(12));
-    });
 }
 
 #[test]

@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::drives::SchemeChoice;
-use minikv_core::env::clock;
-use minikv_core::env::sim::Scope;
-use minikv_core::ids::StageId;
-use minikv_core::kv::{Conditions, KvError, NewContent, NewVersion};
-use minikv_core::node::{GatewayTokens, Node, PackRows};
+use minikv_base::env::clock;
+use minikv_base::ids::StageId;
+use minikv_cluster::kv::{Conditions, KvError, NewContent, NewVersion};
+use minikv_node::drives::SchemeChoice;
+use minikv_node::{GatewayTokens, Node, PackRows};
 use minikv_proto::append::Piece;
 use minikv_proto::drive::FragmentFile;
-use minikv_sim::run;
+use minikv_sim::{Scope, run};
 use minikv_storage::drive::SlotBlocks;
 use minikv_storage::erasure::Scheme;
 use minikv_tests::cluster::drive_audit::{compare, flush, settle};
@@ -227,7 +226,7 @@ fn old_data_directories_on_all_nodes_truncate_no_newer_run() {
             .node(1)
             .kv()
             .change_bucket("bucket", |bucket| {
-                bucket.versioning = minikv_core::kv::Versioning::Enabled;
+                bucket.versioning = minikv_cluster::kv::Versioning::Enabled;
             })
             .await;
         create.unwrap();

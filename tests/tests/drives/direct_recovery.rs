@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::PowerCut;
-use minikv_core::node::{FsyncPolicy, recover_all};
-use minikv_sim::{MountHealth, SimMounts, run};
+use minikv_base::env::clock;
+use minikv_node::{FsyncPolicy, recover_all};
+use minikv_sim::{MountHealth, PowerCut, SimMounts, run};
 use minikv_tests::cluster::drives::path;
 use minikv_tests::invariants::packs::{PackDemands, fragment_files};
 

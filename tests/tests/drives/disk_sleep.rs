@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
+use minikv_base::env::clock;
 use minikv_sim::{MountHealth, run};
 
 use super::machine::{Machine, options};

@@ -7,12 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::env::sim::SimNet;
-use minikv_core::kv::{CreateBucket, KvError, Versioning};
-use minikv_core::node::{ClusterError, PackRows};
+use minikv_base::env::clock;
+use minikv_cluster::kv::{CreateBucket, KvError, Versioning};
 use minikv_drives::{PlannedChange, Scheme, SchemeChoice};
-use minikv_sim::run;
+use minikv_node::{ClusterError, PackRows};
+use minikv_sim::{SimNet, run};
 use minikv_tests::Poller;
 use minikv_tests::client::TENANT;
 use minikv_tests::cluster::drive_audit::flush;

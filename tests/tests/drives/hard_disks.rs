@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use futures::future::join_all;
-use minikv_core::drives::PackLimits;
-use minikv_core::env::sim::SimDisk;
-use minikv_core::env::{Env, clock};
-use minikv_core::kv::{Bucket, Kv, VersionSelector};
-use minikv_core::node::Node;
-use minikv_sim::{SimMounts, run};
+use minikv_base::env::{Env, clock};
+use minikv_cluster::kv::{Bucket, Kv, VersionSelector};
+use minikv_node::Node;
+use minikv_node::drives::PackLimits;
+use minikv_sim::{SimDisk, SimMounts, run};
 use minikv_tests::cluster::drives::path;
 use minikv_tests::cluster::objects::put_direct;
 use minikv_tests::hard_disks::{BYTES_PER_SECOND, HardDisks};

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use minikv_core::drives::SchemeChoice;
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Fault, OpKind, SimDisk};
-use minikv_core::kv::{KvError, VersionSelector};
-use minikv_sim::{MountHealth, run};
+use minikv_base::env::clock;
+use minikv_cluster::kv::{KvError, VersionSelector};
+use minikv_node::drives::SchemeChoice;
+use minikv_sim::{Fault, MountHealth, OpKind, SimDisk, run};
 use minikv_tests::cluster::drives::{leave_free, path};
 use minikv_tests::invariants::packs::fragment_files;
 

@@ -1,8 +1,7 @@
 //! A drive is identified by its label, never by its path.
 
-use minikv_core::drives::DriveCondition;
-use minikv_core::env::sim::SimDisk;
-use minikv_sim::{SimMounts, run};
+use minikv_node::drives::DriveCondition;
+use minikv_sim::{SimDisk, SimMounts, run};
 use minikv_tests::cluster::drives::{empty_drive, path};
 use minikv_tests::invariants::packs::{PackDemands, fragment_files};
 

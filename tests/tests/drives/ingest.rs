@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use minikv_core::env::disk::Disk;
-use minikv_core::env::{Env, clock};
-use minikv_core::mirror::{MirrorOptions, MirroredDisk};
-use minikv_core::node::{Node, NodeOptions};
+use minikv_base::env::disk::Disk;
+use minikv_base::env::{Env, clock};
+use minikv_node::{Node, NodeOptions};
 use minikv_sim::{Machine, SimDisk, SimMounts, run, set_machine};
+use minikv_storage::mirror::{MirrorOptions, MirroredDisk};
 use minikv_tests::cluster::drives::path;
 use minikv_tests::cluster::objects::{put_bytes, put_direct};
 use minikv_tests::hard_disks::{HardDisks, Timing};

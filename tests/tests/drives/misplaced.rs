@@ -4,11 +4,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::disk::Disk;
-use minikv_core::env::sim::SimDisk;
-use minikv_core::node::Node;
-use minikv_sim::{Scope, SimMounts, run};
+use minikv_base::env::clock;
+use minikv_base::env::disk::Disk;
+use minikv_node::Node;
+use minikv_sim::{Scope, SimDisk, SimMounts, run};
 use minikv_tests::cluster::drives::path;
 
 use super::machine::{Machine, options};

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use futures::StreamExt;
-use minikv_core::drives::SchemeChoice;
-use minikv_core::env::clock;
-use minikv_core::env::sim::PowerCut;
-use minikv_core::kv::{KvError, VersionSelector};
-use minikv_sim::{MountHealth, run};
+use minikv_base::env::clock;
+use minikv_cluster::kv::{KvError, VersionSelector};
+use minikv_node::drives::SchemeChoice;
+use minikv_sim::{MountHealth, PowerCut, run};
 use minikv_tests::cluster::drives::path;
 use minikv_tests::cluster::objects::put_in_parts;
 use minikv_tests::invariants::packs::{PackDemands, fragment_files};

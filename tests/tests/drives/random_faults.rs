@@ -11,11 +11,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::drives::{DriveCondition, FlushMark, Scheme, SchemeChoice};
-use minikv_core::env::clock;
-use minikv_core::env::sim::PowerCut;
-use minikv_core::node::NodeOptions;
-use minikv_sim::{MountHealth, run};
+use minikv_base::env::clock;
+use minikv_node::NodeOptions;
+use minikv_node::drives::{DriveCondition, FlushMark, Scheme, SchemeChoice};
+use minikv_sim::{MountHealth, PowerCut, run};
 use minikv_tests::cluster::drives::{CAPACITY, path, small_packs};
 use minikv_tests::invariants::packs::{PackDemands, fragment_files};
 use minikv_tests::rng::Rng;

@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use futures::future::join;
 use futures::{StreamExt, TryStreamExt, stream};
-use minikv_core::drives::PackLimits;
-use minikv_core::env::clock::{self, Instant};
-use minikv_core::env::sim::SimDisk;
-use minikv_core::env::{Env, random};
-use minikv_core::kv::VersionSelector;
-use minikv_core::node::{Node, NodeOptions};
-use minikv_sim::{Poller, SimMounts, run, set_machine};
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::{Env, random};
+use minikv_cluster::kv::VersionSelector;
+use minikv_node::drives::PackLimits;
+use minikv_node::{Node, NodeOptions};
+use minikv_sim::{Poller, SimDisk, SimMounts, run, set_machine};
 use minikv_tests::cluster::drives::path;
 use minikv_tests::hard_disks::HardDisks;
 

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use minikv_core::drives::SchemeChoice;
-use minikv_core::env::clock;
-use minikv_core::node::recover_all;
+use minikv_base::env::clock;
+use minikv_node::drives::SchemeChoice;
+use minikv_node::recover_all;
 use minikv_sim::{SimMounts, run};
 use minikv_tests::cluster::drives::path;
 

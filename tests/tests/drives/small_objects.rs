@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use futures::future::join;
-use minikv_core::env::clock;
-use minikv_core::env::sim::PowerCut;
-use minikv_core::kv::{ClusterVersion, KvError, Version, VersionSelector};
-use minikv_sim::{MountHealth, run};
+use minikv_base::env::clock;
+use minikv_cluster::kv::{KvError, Version, VersionSelector};
+use minikv_sim::{MountHealth, PowerCut, run};
 use minikv_tests::cluster::drive_audit::flush;
 use minikv_tests::cluster::drives::{leave_free, path};
 use minikv_tests::cluster::nodes::fixed_limits;
@@ -108,18 +107,6 @@ fn write_during_a_move_is_not_undone() {
         assert_eq!(machine.status().await.packed_bytes, LEN);
         assert!(machine.get(keys[0]).await.unwrap() == content(99, 100));
         machine.expect_small([keys[1]]).await;
-    });
-}
-
-#[test]
-fn earlier_cluster_version_keeps_small_objects_in_the_data_directory() {
-    run(5, async {
-        let mut options = options(3);
-        options.max_initial_version = Some(ClusterVersion(13));
-        let machine = Machine::ready(options).await;
-        machine.put(0, content(0, LEN)).await.unwrap();
-        machine.move_small_objects().await;
-        assert_eq!(machine.status().await.packs, 0);
     });
 }
 

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::select;
-use minikv_core::env::clock;
-use minikv_core::env::disk::Disk;
-use minikv_core::env::sim::{PowerCut, SimDisk};
-use minikv_core::kv::{ClusterVersion, VersionSelector};
-use minikv_core::node::{Cluster, Founders, FsyncPolicy, NodeOptions, recover_all};
+use minikv_base::env::clock;
+use minikv_base::env::disk::Disk;
+use minikv_cluster::kv::VersionSelector;
 use minikv_drives::{RestoredSnapshot, SnapshotRestoreError, SnapshotState, restore_snapshot};
-use minikv_sim::{MountHealth, SimMounts, run};
+use minikv_node::ClusterVersion;
+use minikv_node::{Cluster, Founders, FsyncPolicy, NodeOptions, recover_all};
+use minikv_sim::{MountHealth, PowerCut, SimDisk, SimMounts, run};
 use minikv_tests::cluster::drives::{leave_free, path};
 use minikv_tests::rng::Rng;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use minikv_core::drives::{DriveCondition, SchemeChoice};
-use minikv_core::env::clock;
+use minikv_base::env::clock;
+use minikv_node::drives::{DriveCondition, SchemeChoice};
 use minikv_sim::{MountHealth, run};
 use minikv_tests::cluster::drive_audit::{flush, heal_without_lost_drives, restore_if_all_failed};
 use minikv_tests::cluster::drives::{empty_drive, leave_free, path};

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Fault, OpKind, PowerCut, Sim, SimDisk};
+use minikv_base::env::clock;
+use minikv_sim::{Fault, OpKind, PowerCut, Sim, SimDisk};
 use minikv_tests::Poller;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};

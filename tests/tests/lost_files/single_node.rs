@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::disk::Disk;
-use minikv_core::env::sim::{PowerCut, SimDisk};
-use minikv_core::node::{Node, RecoverError, Recovery, Upkeep, UpkeepReport, recover_all};
+use minikv_base::env::clock;
+use minikv_base::env::disk::Disk;
+use minikv_node::{Node, RecoverError, Recovery, Upkeep, UpkeepReport, recover_all};
+use minikv_sim::{PowerCut, SimDisk};
 use minikv_tests::client::SharedOracle;
 use minikv_tests::content::Piece;
 use minikv_tests::damaged::run_on_damaged;

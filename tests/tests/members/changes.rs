@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use minikv_core::env::sim::Sim;
-use minikv_core::env::{clock, task};
-use minikv_core::node::{ClusterError, MemberRole, Node};
+use minikv_base::env::{clock, task};
+use minikv_node::{ClusterError, MemberRole, Node};
+use minikv_sim::Sim;
 use minikv_tests::cluster::objects::{content, put_bytes};
 
 use crate::members::world::{CHANGE_TIMEOUT, VALUES, World, key_of, until};

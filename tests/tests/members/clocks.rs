@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::clock;
-use minikv_core::env::sim::Sim;
-use minikv_core::kv::VersionSelector;
-use minikv_core::node::Node;
+use minikv_base::env::clock;
+use minikv_cluster::kv::VersionSelector;
+use minikv_node::Node;
+use minikv_sim::Sim;
 
 use crate::members::gateways::{Gateway, allow};
 use crate::members::world::{World, key_of, until};

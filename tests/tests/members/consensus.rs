@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Delivery, Fault, OpKind, PowerCut, Sim};
-use minikv_core::node::ReplicaStatus;
-use minikv_proto::peer::{self, ask::What, message::Content};
+use minikv_base::env::clock;
+use minikv_node::ReplicaStatus;
+use minikv_proto::peer;
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::peer_request::What;
+use minikv_sim::{Delivery, Fault, OpKind, PowerCut, Sim};
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::raft_events::{RaftEvent, RaftEvents};
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
@@ -133,7 +135,7 @@ fn leader_resumes_as_soon_as_its_quorum_returns() {
         let (leader, _) = world.roles(GROUP);
         world.net.tap(move |sent| {
             let message = peer::Message::decode(sent.message.clone()).unwrap();
-            let Some(Content::Ask(ask)) = message.content else {
+            let Some(Content::Request(ask)) = message.content else {
                 return Delivery::Normal;
             };
             if message.from != leader && matches!(ask.what, Some(What::PreVote(_))) {
@@ -194,7 +196,7 @@ fn follower_that_missed_a_write_is_not_elected() {
         world.net.tap(move |sent| {
             let message = peer::Message::decode(sent.message.clone()).unwrap();
             match message.content {
-                Some(Content::Ask(peer::Ask {
+                Some(Content::Request(peer::PeerRequest {
                     what: Some(What::PreVote(_) | What::Vote(_)),
                     ..
                 })) if sent.from == current => Delivery::Held,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Fault, OpKind, Sim};
-use minikv_core::kv::{Conditions, KvError, VersionSelector};
+use minikv_base::env::clock;
+use minikv_cluster::kv::{Conditions, KvError, VersionSelector};
+use minikv_sim::{Fault, OpKind, Sim};
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::request_steps::{Hold, RequestSteps};
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};

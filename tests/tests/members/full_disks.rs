@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::Sim;
-use minikv_core::node::Node;
+use minikv_base::env::clock;
+use minikv_node::Node;
+use minikv_sim::Sim;
 use minikv_tests::cluster::downloads::Downloads;
 use minikv_tests::cluster::trace::Trace;
 

@@ -4,21 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_core::env::disk::MemoryDisk;
-use minikv_core::env::sim::{Delivery, Latency, Scope, Sim, SimNet};
-use minikv_core::env::{Env, clock};
-use minikv_core::ids::NodeId;
-use minikv_core::kv::{
+use minikv_base::env::disk::MemoryDisk;
+use minikv_base::env::{Env, clock};
+use minikv_base::ids::NodeId;
+use minikv_cluster::kv::{
     AccountId, Conditions, KvError, Limit, ListRequest, NewContent, NewPart, Refusal,
 };
-use minikv_core::node::{Cluster, ClusterVersion, GatewayTokens, Joining, Node, NodeOptions};
-use minikv_proto::peer::{self, ask, message::Content};
-use minikv_state::cluster_version::SUSPENSIONS;
+use minikv_node::{Cluster, ClusterVersion, GatewayTokens, Joining, Node, NodeOptions};
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::{self, peer_request};
+use minikv_sim::{Delivery, Latency, Scope, Sim, SimNet};
 use minikv_tests::cluster::drives::small_packs;
-use minikv_tests::cluster::nodes::{CLUSTER, DATA_GROUPS, Nodes, usual_latency};
+use minikv_tests::cluster::nodes::{CLUSTER, DATA_GROUPS, usual_latency};
 use minikv_tests::cluster::objects::{content, put_bytes};
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
-use minikv_tests::cluster::trace::Trace;
 
 use crate::members::world::{VALUES, World, get, key_of, until};
 
@@ -330,8 +329,8 @@ fn node_without_groups_waits_for_each_silent_peer_only_once() {
         let mut silent = std::collections::BTreeSet::new();
         world.net.tap(move |sent| {
             let message: peer::Message = prost::Message::decode(sent.message.clone()).unwrap();
-            if let Some(Content::Ask(request)) = message.content
-                && matches!(request.what, Some(ask::What::Directory(_)))
+            if let Some(Content::Request(request)) = message.content
+                && matches!(request.what, Some(peer_request::What::Directory(_)))
                 && NodeId(sent.from).is_gateway()
                 && (silent.len() < 2 || silent.contains(&sent.to))
             {
@@ -349,31 +348,26 @@ fn node_without_groups_waits_for_each_silent_peer_only_once() {
     });
 }
 
-/// A build of cluster version 18 would keep serving a suspended tenant.
 #[test]
 #[ignore = "slow"]
-fn suspension_is_unavailable_while_an_older_node_or_gateway_serves() {
+fn version_is_not_raised_while_an_older_gateway_serves() {
     Sim::new(35).run(async {
-        let (old, net) = (ClusterVersion(18), SimNet::new(35));
-        let nodes = Nodes::new(35, 3, net.clone(), Trace::default());
-        (1..=3).for_each(|node| nodes.set_newest_version(node, old));
-        (1..=3).for_each(|node| nodes.start(node));
-        let world = World::from_started(nodes, net).await;
-        world.nodes.upgrade().await.unwrap();
-        let check = async || world.node(1).kv().require_version(SUSPENSIONS).await;
+        let old = ClusterVersion::NEWEST;
+        let world = World::start(35, 3).await;
         for node in 1..=3 {
-            let refused = check().await.unwrap_err().to_string();
-            assert!(refused.contains("minikv cluster upgrade"), "{refused}");
-            world.restart_as(node, ClusterVersion::NEWEST).await;
+            world.restart_as(node, ClusterVersion(old.0 + 1)).await;
         }
 
         (1..=3).for_each(|node| allow(&world, node, &[1, 2]));
         let gateway = Gateway::join_as(&world.net, 1, old).await;
         until("the gateway serves", || gateway.node.ready().is_ok()).await;
         gateway.node.wait_until_accepted().await;
+        until("the cluster has migrated", || {
+            world.node(1).cluster_version() == old
+        })
+        .await;
         let refused = world.nodes.upgrade().await.unwrap_err();
         assert!(refused.contains("the gateway at"), "{refused}");
-        check().await.unwrap_err();
 
         gateway.scope.kill();
         until("the gateway is gone", || {
@@ -383,10 +377,27 @@ fn suspension_is_unavailable_while_an_older_node_or_gateway_serves() {
         world.nodes.upgrade().await.unwrap();
         let is_upgraded = |node| world.node(node).cluster_version() > old;
         until("all nodes know", || (1..=3).all(is_upgraded)).await;
-        check().await.unwrap();
         let late = Gateway::join_as(&world.net, 2, old).await;
         until("it is refused", || late.node.refused().is_some()).await;
         let why = late.node.refused().unwrap();
-        assert!(why.contains("supports cluster version 18"), "{why}");
+        assert!(
+            why.contains(&format!("supports cluster version {old}")),
+            "{why}"
+        );
+    });
+}
+
+#[test]
+fn gateway_of_a_release_before_0_6_is_refused() {
+    Sim::new(36).run(async {
+        let world = World::start(36, 1).await;
+        allow(&world, 1, &[1]);
+        let old = Gateway::join_as(&world.net, 1, ClusterVersion(18)).await;
+        until("it is refused", || old.node.refused().is_some()).await;
+        let why = old.node.refused().unwrap();
+        assert!(
+            why.contains("needs version 19; run the same minikv release"),
+            "{why}"
+        );
     });
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Latency, Sim};
-use minikv_core::node::MemberRole;
+use minikv_base::env::clock;
+use minikv_node::MemberRole;
+use minikv_sim::{Latency, Sim};
 use minikv_tests::cluster::nodes::usual_latency;
 
 use crate::members::world::{World, until};

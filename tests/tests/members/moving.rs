@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
-use minikv_core::env::sim::Sim;
-use minikv_core::env::{clock, task};
-use minikv_core::kv::{Conditions, KvError, VersionSelector};
-use minikv_core::node::Node;
+use minikv_base::env::{clock, task};
+use minikv_cluster::kv::{Conditions, KvError, VersionSelector};
+use minikv_node::Node;
+use minikv_sim::Sim;
 use minikv_tests::cluster::objects::content;
 
 use crate::members::world::{World, key_of, until};

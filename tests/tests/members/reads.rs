@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::Sim;
-use minikv_core::kv::ListRequest;
-use minikv_core::node::ClusterVersion;
-use minikv_core::types::ChangeFilter;
+use minikv_base::env::clock;
+use minikv_base::types::ChangeFilter;
+use minikv_cluster::kv::ListRequest;
+use minikv_node::ClusterVersion;
+use minikv_sim::Sim;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::disk::{Disk, Open};
-use minikv_core::env::sim::Sim;
-use minikv_core::node::Node;
+use minikv_base::env::clock;
+use minikv_base::env::disk::{Disk, Open};
+use minikv_node::Node;
+use minikv_sim::Sim;
 use minikv_tests::Poller;
 use minikv_tests::lost_files::{used_length, used_segments};
 

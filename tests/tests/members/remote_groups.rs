@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
-use minikv_core::env::clock;
-use minikv_core::env::sim::Sim;
-use minikv_core::kv::{
+use minikv_base::env::clock;
+use minikv_cluster::kv::{
     Bucket, Completed, Conditions, Kv, KvError, ListItem, ListRequest, Lock, NewContent, NewPart,
     NewVersion,
 };
+use minikv_sim::Sim;
 use minikv_tests::cluster::objects::content;
 
 use crate::members::world::{VALUES, World, get, until};

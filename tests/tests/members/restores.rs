@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Delivery, SimNet, run};
-use minikv_core::node::Limits;
-use minikv_core::node::MemberRole::{Admitted, Member};
-use minikv_proto::peer::{self, ask, message::Content};
+use minikv_base::env::clock;
+use minikv_node::Limits;
+use minikv_node::MemberRole::{Admitted, Member};
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::{self, peer_request};
+use minikv_sim::{Delivery, SimNet, run};
 use minikv_tests::Poller;
 use minikv_tests::cluster::drive_audit;
 use minikv_tests::cluster::nodes::snapshots::RestoredDisks;
@@ -25,20 +26,30 @@ async fn seconds(count: u64) {
     clock::sleep(Duration::from_secs(count)).await;
 }
 
-fn drop_requests(cluster: &ThreeNodes, which: impl Fn(u64, &ask::What) -> bool + Send + 'static) {
+fn drop_requests(
+    cluster: &ThreeNodes,
+    which: impl Fn(u64, &peer_request::What) -> bool + Send + 'static,
+) {
     drop_between(&cluster.net, move |from, _, what| which(from, what));
 }
 
 fn drop_replication_to(net: &SimNet, node: u64) {
     drop_between(net, move |_, to, what| {
-        to == node && matches!(what, ask::What::Append(_) | ask::What::Install(_))
+        to == node
+            && matches!(
+                what,
+                peer_request::What::Append(_) | peer_request::What::Install(_)
+            )
     });
 }
 
-fn drop_between(net: &SimNet, which: impl Fn(u64, u64, &ask::What) -> bool + Send + 'static) {
+fn drop_between(
+    net: &SimNet,
+    which: impl Fn(u64, u64, &peer_request::What) -> bool + Send + 'static,
+) {
     net.tap(
         move |sent| match peer::Message::decode(sent.message.clone()).unwrap().content {
-            Some(Content::Ask(peer::Ask {
+            Some(Content::Request(peer::PeerRequest {
                 what: Some(what), ..
             })) if which(sent.from, sent.to, &what) => Delivery::Held,
             _ => Delivery::Normal,
@@ -86,7 +97,7 @@ fn restored_node_and_stale_node_elect_no_leader() {
                 cluster.nodes.crash(intact, None);
             }
             drop_requests(&cluster, move |from, what| {
-                from == intact && matches!(what, ask::What::PreVote(_))
+                from == intact && matches!(what, peer_request::What::PreVote(_))
             });
             start_all(&cluster);
             seconds(10).await;
@@ -280,8 +291,11 @@ fn restored_node_fetches_a_copy_that_it_had_confirmed() {
     run(4, async {
         let cluster = ThreeNodes::start(4).await;
         let ((leader, [node, _]), key) = (cluster.roles(1), cluster.key_in(1, "key"));
-        let drop_fetches =
-            || drop_requests(&cluster, |_, what| matches!(what, ask::What::FetchFrame(_)));
+        let drop_fetches = || {
+            drop_requests(&cluster, |_, what| {
+                matches!(what, peer_request::What::FetchFrame(_))
+            })
+        };
         cluster.nodes.crash(node, None);
         seconds(2).await;
         cluster.put(leader, &key, LARGE).await;
@@ -356,8 +370,8 @@ fn first_node_restored_to_when_it_had_learners_does_not_harm_them() {
         let drop_appends = |senders: &'static [u64]| {
             world.net.tap(move |sent| {
                 match peer::Message::decode(sent.message.clone()).unwrap().content {
-                    Some(Content::Ask(peer::Ask {
-                        what: Some(ask::What::Append(_) | ask::What::Install(_)),
+                    Some(Content::Request(peer::PeerRequest {
+                        what: Some(peer_request::What::Append(_) | peer_request::What::Install(_)),
                         ..
                     })) if senders.contains(&sent.from) => Delivery::Held,
                     _ => Delivery::Normal,
@@ -444,7 +458,7 @@ fn founder_restored_to_an_empty_log_elects_no_stale_node() {
         world.nodes.restore(snapshot, RestoredDisks::All);
         world.nodes.crash(1, None);
         drop_between(&world.net, |from, _, what| {
-            from == 1 && matches!(what, ask::What::PreVote(_))
+            from == 1 && matches!(what, peer_request::What::PreVote(_))
         });
         (1..=3).for_each(|node| world.nodes.start(node));
         seconds(10).await;
@@ -549,9 +563,11 @@ fn first_node_restored_to_when_it_had_admitted_learners_does_not_harm_them() {
                 return Delivery::Normal;
             }
             match peer::Message::decode(sent.message.clone()).unwrap().content {
-                Some(Content::Ask(request)) => match request.what {
-                    Some(ask::What::Boot(_)) => Delivery::Normal,
-                    Some(ask::What::Append(_) | ask::What::Install(_)) if sent.from == 1 => {
+                Some(Content::Request(request)) => match request.what {
+                    Some(peer_request::What::Boot(_)) => Delivery::Normal,
+                    Some(peer_request::What::Append(_) | peer_request::What::Install(_))
+                        if sent.from == 1 =>
+                    {
                         sender.send((request.group, sent.to)).unwrap();
                         Delivery::Held
                     }
@@ -576,7 +592,7 @@ fn first_node_restored_to_when_it_had_admitted_learners_does_not_harm_them() {
 
         // Only the reports can reveal that it is outdated.
         drop_between(&world.net, |from, to, what| {
-            (from == 1 || to == 1) && !matches!(what, ask::What::Boot(_))
+            (from == 1 || to == 1) && !matches!(what, peer_request::What::Boot(_))
         });
         seconds(5).await;
         drop_between(&world.net, |_, _, _| false);

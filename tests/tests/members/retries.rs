@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join;
-use minikv_core::env::clock;
-use minikv_core::env::sim::Sim;
-use minikv_core::kv::{Conditions, KvError, NewContent, NewVersion};
+use minikv_base::env::clock;
+use minikv_cluster::kv::{Conditions, KvError, NewContent, NewVersion};
+use minikv_sim::Sim;
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
 
 const GROUP: u16 = 1;

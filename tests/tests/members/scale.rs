@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_core::drives::DriveOptions;
-use minikv_core::env::sim::{Delivery, Scope, Sim, SimDisk, SimNet};
-use minikv_core::env::{Env, clock};
-use minikv_core::kv::{Bucket, CreateBucket, Versioning};
-use minikv_core::node::{Cluster, Founders, Joining, Limits, Node, NodeOptions, Overview};
-use minikv_proto::peer::{self, ask, message::Content};
+use minikv_base::env::{Env, clock};
+use minikv_cluster::kv::{Bucket, CreateBucket, Versioning};
+use minikv_node::drives::DriveOptions;
+use minikv_node::{Cluster, Founders, Joining, Limits, Node, NodeOptions, Overview};
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::{self, peer_request};
+use minikv_sim::{Delivery, Scope, Sim, SimDisk, SimNet};
 use minikv_tests::Poller;
 use minikv_tests::client::TENANT;
 use minikv_tests::cluster::drives::{NodeDrives, small_packs};
@@ -147,7 +148,7 @@ impl LargeCluster {
             let mut traffic = counted.lock();
             *traffic.sent_by.entry(sent.from).or_default() += 1;
             traffic.bytes += sent.message.len() as u64;
-            if let Some(Content::Ask(asked)) =
+            if let Some(Content::Request(asked)) =
                 peer::Message::decode(sent.message.clone()).unwrap().content
             {
                 let what = format!("{:?}", asked.what);
@@ -161,8 +162,10 @@ impl LargeCluster {
                         .or_default() += 1;
                 }
                 traffic.for_directory += u64::from(match asked.what {
-                    Some(ask::What::ReadTerms(terms)) => terms.groups.contains(&0),
-                    Some(ask::What::Rows(_) | ask::What::ReadIndex(_)) => asked.group == 0,
+                    Some(peer_request::What::ReadTerms(terms)) => terms.groups.contains(&0),
+                    Some(peer_request::What::Rows(_) | peer_request::What::ReadIndex(_)) => {
+                        asked.group == 0
+                    }
                     _ => false,
                 });
             }

@@ -1,15 +1,12 @@
 //! The overview behind `cluster status`, as seen from every node and a gateway, with nodes that are
-//! unresponsive, full, or running an older build.
+//! unresponsive or full.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_core::env::sim::{Delivery, Scope, Sim};
-use minikv_core::env::{clock, task};
-use minikv_core::node::{Node, Overview};
-use minikv_proto::peer::{self, ask, message::Content};
-use parking_lot::Mutex;
-use prost::Message;
+use minikv_base::env::clock;
+use minikv_node::{Node, Overview};
+use minikv_sim::{Scope, Sim};
 
 use crate::members::gateways::{Gateway, allow};
 use crate::members::world::World;
@@ -51,51 +48,15 @@ fn assert_actual_groups(world: &World, seen: &Overview) {
     }
 }
 
-/// From now on these nodes do not understand the request for a report.
-fn act_as_older_build(world: &World, nodes: &'static [u64]) {
-    let held = Arc::new(Mutex::new(Vec::new()));
-    let queue = held.clone();
-    world.net.tap(move |sent| {
-        let mut message = peer::Message::decode(sent.message.clone()).unwrap();
-        match &mut message.content {
-            Some(Content::Ask(asked))
-                if nodes.contains(&sent.to) && matches!(asked.what, Some(ask::What::Report(_))) =>
-            {
-                asked.what = None;
-                queue.lock().push((sent.from, sent.to, message));
-                Delivery::Held
-            }
-            _ => Delivery::Normal,
-        }
-    });
-    let net = world.net.clone();
-    task::spawn(async move {
-        loop {
-            clock::sleep(Duration::from_millis(50)).await;
-            let messages = std::mem::take(&mut *held.lock());
-            for (from, to, message) in messages {
-                net.deliver(from, to, message.encode_to_vec().into());
-            }
-        }
-    });
-}
-
 #[test]
 #[ignore = "slow"]
-fn every_node_sees_all_leaders_and_members_even_with_older_builds() {
+fn every_node_sees_all_leaders_and_members() {
     Sim::new(41).run(async {
         let (world, viewers) = start(41).await;
-        for older in [&[][..], &[1, 4], &[1, 2, 3, 4, 5]] {
-            act_as_older_build(&world, older);
-            for viewer in &viewers {
-                let seen = overview(viewer).await;
-                assert_actual_groups(&world, &seen);
-                for node in seen.nodes {
-                    let id = node.planned.id;
-                    let reports = !older.contains(&id) || id == viewer.0.id();
-                    assert_eq!(node.disk.is_some(), reports, "{node:?}");
-                }
-            }
+        for viewer in &viewers {
+            let seen = overview(viewer).await;
+            assert_actual_groups(&world, &seen);
+            assert!(seen.nodes.iter().all(|node| node.disk.is_some()));
         }
     });
 }

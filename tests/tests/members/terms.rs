@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::sim::Sim;
+use minikv_base::env::clock;
+use minikv_sim::Sim;
 use minikv_tests::Poller;
 
 use crate::members::world::World;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minikv_core::env::sim::Sim;
-use minikv_core::ids::VShard;
-use minikv_core::kv::{
+use minikv_base::ids::VShard;
+use minikv_cluster::kv::{
     Conditions, KvError, NewContent, NewVersion, TransactChange, TransactWrite, VersionSelector,
 };
-use minikv_core::node::Node;
+use minikv_node::Node;
+use minikv_sim::Sim;
 use minikv_tests::cluster::objects::content;
 
 use crate::members::world::{World, get};

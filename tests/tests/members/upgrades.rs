@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use minikv_core::env::clock;
-use minikv_core::env::sim::{Delivery, SentMessage, Sim};
-use minikv_core::kv::KvError;
-use minikv_core::node::{ClusterError, ClusterVersion};
-use minikv_proto::entry::{Entry, FreezeVshard, entry::Body};
-use minikv_proto::peer::{self, ask, message::Content, proposed, reply};
+use minikv_base::env::clock;
+use minikv_cluster::kv::KvError;
+use minikv_node::{ClusterError, ClusterVersion};
+use minikv_proto::entry::entry::Body;
+use minikv_proto::entry::{Entry, FreezeVshard};
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::{self, peer_request, proposed, reply};
+use minikv_sim::{Delivery, SentMessage, Sim};
 use parking_lot::Mutex;
 use prost::Message;
 
@@ -41,8 +43,8 @@ impl WireMessage {
 
     /// The entry, if this proposes a new version of a key.
     fn put(&self) -> Option<(peer::Propose, Entry, Bytes)> {
-        let Some(Content::Ask(peer::Ask {
-            what: Some(ask::What::Propose(propose)),
+        let Some(Content::Request(peer::PeerRequest {
+            what: Some(peer_request::What::Propose(propose)),
             ..
         })) = self.read().content
         else {
@@ -107,7 +109,7 @@ async fn refused_write_comes_twice(seed: u64, restart: bool) {
     }
     let has_room = || async {
         world.nodes.running(1).is_some() && {
-            let status = |node: Arc<minikv_core::node::Node>| async move { node.status().await };
+            let status = |node: Arc<minikv_node::Node>| async move { node.status().await };
             let status = world.change(1, status).await;
             status.room && world.nodes.leader(1) == Some(1) && world.nodes.leader(2) == Some(1)
         }
@@ -154,8 +156,8 @@ fn unknown_request_from_a_newer_build_fails_immediately() {
                 return Delivery::Normal;
             }
             match carried.read().content {
-                Some(Content::Ask(peer::Ask {
-                    what: Some(ask::What::Directory(_)),
+                Some(Content::Request(peer::PeerRequest {
+                    what: Some(peer_request::What::Directory(_)),
                     ..
                 })) => {
                     *asked = Some(carried);
@@ -211,8 +213,8 @@ async fn put_changed(
             ..propose
         };
         let mut message = carried.read();
-        if let Some(Content::Ask(ask)) = &mut message.content {
-            ask.what = Some(ask::What::Propose(changed));
+        if let Some(Content::Request(ask)) = &mut message.content {
+            ask.what = Some(peer_request::What::Propose(changed));
         }
         net.deliver(sent.from, sent.to, message.encode_to_vec().into());
         *asked = Some(carried);

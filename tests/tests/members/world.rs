@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use minikv_core::env::sim::SimNet;
-use minikv_core::env::{clock, task};
-use minikv_core::kv::{
+use minikv_base::env::{clock, task};
+use minikv_cluster::kv::{
     Bucket, Conditions, CreateBucket, Kv, KvError, NewContent, NewVersion, VersionSelector,
     Versioning,
 };
-use minikv_core::node::{ClusterError, MemberRole, Node, NodeState};
+use minikv_node::{ClusterError, MemberRole, Node, NodeState};
+use minikv_sim::SimNet;
 use minikv_tests::Poller;
 use minikv_tests::client::TENANT;
 use minikv_tests::cluster::nodes::Nodes;
@@ -222,7 +222,7 @@ impl World {
             .until_async(&format!("node {node} has joined"), || {
                 self.change(1, move |running| async move {
                     let nodes = running.cluster().await.unwrap_or_default();
-                    let active = |one: &&minikv_core::node::ClusterNode| {
+                    let active = |one: &&minikv_node::ClusterNode| {
                         one.id == node && one.state == NodeState::Active
                     };
                     nodes.iter().any(|one| active(&one))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use minikv_core::env::disk::Disk;
+use minikv_base::env::disk::Disk;
 use minikv_sim::{Fault, Op, OpKind, PowerCut, run};
 
 use super::*;

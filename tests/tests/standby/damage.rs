@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::disk::{Disk, Open};
+use minikv_base::env::clock;
+use minikv_base::env::disk::{Disk, Open};
 use minikv_proto::backup::Answer;
 use minikv_sim::run;
 

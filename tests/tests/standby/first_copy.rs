@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::env::disk::Disk;
+use minikv_base::env::clock;
+use minikv_base::env::disk::Disk;
 use minikv_sim::run;
 
 use super::*;

@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use minikv_core::env::clock;
+use minikv_base::env::clock;
 use minikv_sim::{Fault, OpKind, run};
 
 use super::Sites;

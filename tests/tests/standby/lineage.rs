@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
+use minikv_base::env::clock;
 use minikv_node::backup::Restore;
 use minikv_node::standby::Primary;
 use minikv_sim::run;

@@ -12,7 +12,7 @@ mod rounds;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minikv_core::kv::{NewContent, NewVersion, TransactChange, TransactWrite};
+use minikv_cluster::kv::{NewContent, NewVersion, TransactChange, TransactWrite};
 use minikv_node::standby::{
     PromoteOptions, RoundReport, Standby, StandbyError, StandbyStatus, promote,
 };

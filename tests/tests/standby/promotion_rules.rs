@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use minikv_core::env::clock;
-use minikv_core::kv::{
+use minikv_base::env::clock;
+use minikv_cluster::kv::{
     Conditions, CreateBucket, KvError, Lock, NewPart, Refusal, VersionSelector, Versioning,
 };
 use minikv_node::backup::{Restore, RestoreError};
@@ -44,7 +44,7 @@ fn promoted_store_keeps_the_floor_although_both_clocks_are_ahead() {
     run(1, async {
         let mut sites = Sites::following(0).await;
         let (real_ms, day_ms) = (clock::wall_ms(), 86_400_000);
-        minikv_core::env::sim::set_wall_offset_ms(6 * day_ms as i64);
+        minikv_sim::set_wall_offset_ms(6 * day_ms as i64);
         sites.round().await;
         let promoted = sites.take_over().await;
         let expiry_ms = promoted.node.kv().clock().expiry_ms();

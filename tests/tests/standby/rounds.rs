@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use minikv_core::drives::PackLimits;
-use minikv_core::env::clock;
+use minikv_base::env::clock;
 use minikv_node::ClusterVersion;
+use minikv_node::drives::PackLimits;
 use minikv_proto::standby::compare::Method;
 use minikv_sim::{Poller, run};
 

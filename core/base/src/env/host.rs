@@ -35,6 +35,10 @@ static IS_CONTAINER: LazyLock<bool> = LazyLock::new(|| {
         || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
 });
 
+pub fn is_container() -> bool {
+    *IS_CONTAINER
+}
+
 /// The time in milliseconds since 1970, if the kernel reports NTP synchronization. systemd-timedated
 /// reads it, so it does not follow a clock that is faked for this process. Starts a process.
 pub async fn ntp_time_ms() -> Option<u64> {

@@ -19,7 +19,6 @@ pub mod net;
 pub mod random;
 pub mod runtime;
 pub mod sim;
-#[doc(hidden)]
 pub mod sync;
 pub mod task;
 pub mod transit;

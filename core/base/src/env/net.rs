@@ -53,7 +53,6 @@ pub trait Net: Send + Sync + 'static {
     fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent>;
 
     /// Sends `head` and `tail` as one message.
-    #[doc(hidden)]
     fn send_parts(
         &self,
         to: u64,
@@ -66,7 +65,6 @@ pub trait Net: Send + Sync + 'static {
 
     /// Like `send_parts`, unless `wanted` is dropped while the message is still queued. The real network
     /// does not copy a long tail.
-    #[doc(hidden)]
     fn send_while_wanted(
         &self,
         to: u64,
@@ -84,7 +82,6 @@ pub trait Net: Send + Sync + 'static {
 
     /// How long messages of this class have kept the link to a peer busy, in either direction.
     /// `Bulk` includes `Log`, which carries its requests and acknowledgments.
-    #[doc(hidden)]
     fn transit(&self, _peer: u64, _lane: TrafficClass) -> Transit {
         Transit::default()
     }
@@ -104,13 +101,11 @@ pub trait Net: Send + Sync + 'static {
 
     /// Asks the nodes at these addresses whether another process is running as this node, without
     /// disturbing that process. Returns an address at which one was reported.
-    #[doc(hidden)]
     fn find_duplicate(&self, _addresses: Vec<String>) -> BoxFuture<'_, Option<String>> {
         Box::pin(futures::future::ready(None))
     }
 
     /// Permanently closes all connections, and stops accepting new ones.
-    #[doc(hidden)]
     fn disconnect(&self) {}
 }
 

@@ -49,7 +49,6 @@ impl Schedule {
     }
 
     /// For a frequent check whose exact times do not matter. See `clock::next_poll`.
-    #[doc(hidden)]
     pub fn polling(interval: Duration) -> Schedule {
         Schedule {
             is_poll: true,

@@ -117,11 +117,19 @@ pub struct FeedPosition {
     pub ordinal: u32,
 }
 
-/// A reader's position in every group. It is valid on every node of the cluster.
+/// A cursor in the change feed, like a Kafka consumer's offsets: one position for each group. It is valid on every node
+/// of the cluster. Here, a position is written as (index, ordinal), and the reader calls `pass` for each change:
 ///
-/// ```text
-///   | FeedToken (protobuf) | its xxh3_64, seed 1, lowest 32 bits, big-endian |
-/// ```
+/// | Change                                              | Position in group 1 | Position in group 2 |
+/// |-----------------------------------------------------|---------------------|---------------------|
+/// | none yet                                            | (7, 0)              | (4, 0)              |
+/// | group 1, entry 7: put `a`                           | (7, 1)              | (4, 0)              |
+/// | group 2, entry 4: delete `d`                        | (7, 1)              | (4, 1)              |
+/// | group 1, entry 9: put `b`, first of its two changes | (9, 1)              | (4, 1)              |
+///
+/// A reader that resumes from the last token receives the second change of entry 9, but not the first.
+///
+/// A token is encoded as a protobuf `FeedToken`, followed by its xxh3_64 (seed 1, lowest 32 bits, big-endian).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct FeedToken {
     /// Ascending by group.

@@ -54,6 +54,10 @@ impl SharedSecret {
     /// Name of the key ring. It is the only secret that gateways can read, because they need it to
     /// decrypt objects for clients.
     pub const KEYRING: &'static str = "keyring";
+    /// Name of the list of master keys that data may need: their IDs in hexadecimal, one per line.
+    pub const KEY_IDS: &'static str = "master-key-ids";
+    /// Name of the digest of the `--apply` file that was last applied at startup.
+    pub const APPLIED_STATE: &'static str = "applied-state";
     /// The number of the shared secrets table in group 0.
     pub const TABLE: u8 = 1;
 }

@@ -3,8 +3,8 @@
 //! ```text
 //!   TAG | length | Preserved | the gateway's own record
 //! ```
-//! The released rows and entries cannot gain fields, so this record is a prefix of `Target.origin`,
-//! `Version.meta` and `Change.origin`. The prefix is a protobuf field, which the gateway's decoders skip.
+//! This record is stored as a prefix of `Target.origin`, `Version.meta` and `Change.origin`.
+//! The prefix is a protobuf field, which the gateway's decoders skip.
 //!
 //! Elsewhere: how it is applied and indexed (`minikv_state::preserved`).
 

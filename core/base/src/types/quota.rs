@@ -74,7 +74,6 @@ impl Limit {
     }
 
     /// The object limit, unless it merely follows from the byte limit.
-    #[doc(hidden)]
     pub fn chosen_objects(self) -> Option<u64> {
         let bytes_only = Limit {
             objects: None,

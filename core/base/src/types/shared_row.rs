@@ -13,6 +13,8 @@ pub enum SharedTable {
     Sites,
     /// Replication status per bucket: failures, and which existing objects have been scanned.
     Replications,
+    /// The tenants that have replicated to each destination bucket.
+    Destinations,
 }
 
 #[derive(Clone, PartialEq, Eq, Default)]

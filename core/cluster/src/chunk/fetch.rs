@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use minikv_base::ids::{ChunkId, NodeId, PayloadId};
 use minikv_base::types::KvError;
 use minikv_base::types::content::payload_of_row;
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_proto::row;
 use minikv_state::entry::crc64;
 use minikv_state::read;
@@ -56,7 +56,7 @@ pub enum NotFetched {
 fn from_any(
     group: &Group,
     first: u64,
-    what: ask::What,
+    what: peer_request::What,
     len: Option<usize>,
 ) -> BoxFuture<'_, Result<Bytes, NotFetched>> {
     Box::pin(async move {
@@ -106,7 +106,7 @@ pub async fn frame(
     len: usize,
 ) -> Result<Bytes, NotFetched> {
     let name = name_of(chunk, frame);
-    let what = ask::What::FetchFrame(peer::FetchFrame { name: Some(name) });
+    let what = peer_request::What::FetchFrame(peer::FetchFrame { name: Some(name) });
     let first = chunk.stage.index + u64::from(chunk.ordinal);
     from_any(group, first, what, Some(len)).await
 }
@@ -127,7 +127,7 @@ pub async fn inline(
         len,
         crc64: checksum,
     };
-    let what = ask::What::FetchPayload(peer::FetchPayload {
+    let what = peer_request::What::FetchPayload(peer::FetchPayload {
         piece: Some(piece),
         whole: false,
     });
@@ -151,7 +151,7 @@ pub async fn payload(
         len: len.unwrap_or_default() as u32,
         ..row::Payload::default()
     };
-    let what = ask::What::FetchPayload(peer::FetchPayload {
+    let what = peer_request::What::FetchPayload(peer::FetchPayload {
         piece: Some(piece),
         whole: true,
     });
@@ -164,7 +164,7 @@ pub async fn item(group: &Group, item: LogItem) -> Result<Bytes, NotFetched> {
         LogItem::Payload(id) => payload(group, id, None).await,
         LogItem::Frame { chunk, frame } => {
             let name = Some(name_of(&chunk, frame));
-            let what = ask::What::FetchFrame(peer::FetchFrame { name });
+            let what = peer_request::What::FetchFrame(peer::FetchFrame { name });
             from_any(group, chunk.stage.index, what, None).await
         }
     }
@@ -263,6 +263,6 @@ fn answer(
 #[cfg(feature = "planted")]
 async fn unverified(group: &Group, item: LogItem) -> Option<Bytes> {
     let store = &group.replica.store;
-    let place = store.places.get(&item).ok()??;
+    let place = store.locations.get(&item).ok()??;
     store.log.read_unverified(place).await.ok()
 }

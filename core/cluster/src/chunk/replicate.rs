@@ -37,7 +37,7 @@ use minikv_base::env::task::{self, JoinHandle};
 use minikv_base::ids::{ChunkId, NodeId, StageId, VShard};
 use minikv_base::types::KvError;
 use minikv_base::types::content::{ChunkRun, Copies};
-use minikv_proto::peer::{self, ask, frame_stored::Outcome, reply};
+use minikv_proto::peer::{self, frame_stored::Outcome, peer_request, reply};
 use minikv_state::claim::{ChunkMembers, MAX_COPY_RUNS};
 use minikv_state::entry::crc64;
 use minikv_state::read;
@@ -365,7 +365,7 @@ async fn store_on(
     let Some(peers) = &group.peers else {
         return Err(KvError::Unavailable("this node has no peers".to_owned()).into());
     };
-    let what = ask::What::StoreFrame(peer::StoreFrame {
+    let what = peer_request::What::StoreFrame(peer::StoreFrame {
         name: Some(name_of(&frame.chunk, frame.frame)),
         crc64,
         bytes: frame.bytes.clone(),

@@ -9,10 +9,8 @@
 //! Elsewhere: the revision and its rule (`state::identity`).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_base::env::clock;
 use minikv_base::ids::TenantId;
 use minikv_base::types::{AccountId, Bucket, IdentityChange, KvError, Limit, Refusal, Tenant};
 use minikv_proto::rates::TenantRates;
@@ -20,20 +18,15 @@ use minikv_proto::{entry as wire, row};
 use minikv_state::apply_result::Done;
 use minikv_state::cluster_version::{ClusterVersion, VersionRow};
 use minikv_state::entry::Body;
-use minikv_state::identity::{TABLE, VERSION};
+use minikv_state::identity::TABLE;
 use minikv_state::{keys, read};
 use minikv_storage::engine::{EngineError, View};
 use minikv_storage::log::WriteKind;
 
 use super::{Outcome, lookup, rates};
-use crate::group::cluster_cache::ClusterState;
-use crate::group::forward::too_new;
 use crate::shard::router::Router;
 use crate::store::index_catalog::{DirectoryIndex, IndexTerm};
 
-/// How long to wait for a single node to raise the cluster version.
-const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
-const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The maximum number of attempts to plan a change. Identities can be changed concurrently, and
 /// only one of several concurrent changes succeeds.
 const MAX_REPLANS: usize = 256;
@@ -82,7 +75,6 @@ impl IdentityView<'_> {
     }
 
     /// Like `all`, but may omit rows that have none of the terms. `prefix` begins with the index's ID.
-    #[doc(hidden)]
     pub fn candidates(
         &self,
         index: DirectoryIndex,
@@ -93,7 +85,6 @@ impl IdentityView<'_> {
     }
 
     /// Visits the keys that `all` would return.
-    #[doc(hidden)]
     pub fn each_key(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<(), EngineError> {
         let range = keys::opaques_of(TABLE, prefix);
         for found in self.view.scan(&range.from, &range.to) {
@@ -102,28 +93,23 @@ impl IdentityView<'_> {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn tenant_named(&self, name: &str) -> Result<Option<Tenant>, EngineError> {
         lookup::tenant_id(self.view, name)?.map_or(Ok(None), |id| self.tenant(id))
     }
 
-    #[doc(hidden)]
     pub fn bucket(&self, name: &str) -> Result<Option<Bucket>, EngineError> {
         read::bucket_by_name(self.view, name)
     }
 
     /// Sorted by name.
-    #[doc(hidden)]
     pub fn buckets_of(&self, tenant: TenantId) -> Result<Vec<Bucket>, EngineError> {
         lookup::buckets_of(self.view, tenant)
     }
 
-    #[doc(hidden)]
     pub fn limit(&self, account: AccountId) -> Result<Limit, EngineError> {
         Ok(Limit::of_row(&read::deal(self.view, account)?))
     }
 
-    #[doc(hidden)]
     pub fn rates(&self, tenant: TenantId) -> Result<TenantRates, EngineError> {
         rates::of_tenant(self.view, tenant)
     }
@@ -171,7 +157,6 @@ impl Router {
         self: &Arc<Self>,
         plan: impl Fn(&IdentityView<'_>) -> Result<Result<(IdentityChange, T), E>, EngineError>,
     ) -> Result<T, E> {
-        self.raise_version_if_alone(VERSION).await;
         for _ in 0..MAX_REPLANS {
             let look = |view: &dyn View| {
                 let planned = plan(&IdentityView { view })?;
@@ -227,53 +212,6 @@ impl Router {
             },
             Err(error) => Err(error),
         }
-    }
-
-    /// Returns whether cluster version `needed` is available. Identities, quotas and other features
-    /// require a minimum version. A single node raises the version automatically. In a cluster, the
-    /// entry is rejected instead, with an error that explains what is missing.
-    pub(crate) async fn raise_version_if_alone(&self, needed: ClusterVersion) -> bool {
-        let cache = &self.cluster_cache;
-        // Other nodes learn of a raised version with a short delay, so query it before making a
-        // change.
-        if !cache.may_write(needed)
-            && let Ok(directory) = self.directory()
-            && let Ok(row) = directory.query(VersionRow::read).await
-        {
-            cache.learn_version(row.version());
-        }
-        let until = clock::now() + RAISE_TIMEOUT;
-        while !cache.may_write(needed)
-            && cache.with(|known| known.present().count() <= 1)
-            && clock::now() < until
-        {
-            cache.want_again();
-            clock::sleep(CHECK_INTERVAL).await;
-        }
-        cache.may_write(needed)
-    }
-
-    /// Ensures that cluster version `needed` is available: raises it on a single node, or returns
-    /// an error that explains why it is unavailable.
-    pub async fn require_version(&self, needed: ClusterVersion) -> Result<(), KvError> {
-        if self.raise_version_if_alone(needed).await {
-            return Ok(());
-        }
-        // Query the version again: group 0 may not have responded earlier, and other nodes may have
-        // raised the version.
-        let row = self.directory()?.query(VersionRow::read).await?;
-        self.cluster_cache.learn_version(row.version());
-        if row.version() >= needed {
-            return Ok(());
-        }
-        let is_alone = |known: &ClusterState| known.present().count() <= 1;
-        Err(match self.cluster_cache.with(is_alone) {
-            true => KvError::Unavailable(
-                "this operation requires a newer storage format version, which could not be written yet"
-                    .to_owned(),
-            ),
-            false => Refusal::Unsupported(too_new(needed)).into(),
-        })
     }
 }
 

@@ -19,7 +19,7 @@ mod rates;
 pub mod secrets;
 pub(crate) mod snapshot_creation;
 mod snapshots;
-pub(crate) mod tables;
+pub mod tables;
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ use minikv_proto::row;
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain, versioning_to_row};
 use minikv_state::entry::Body;
 use minikv_state::lock::default_retention;
-use minikv_state::{self as state, read};
+use minikv_state::read;
 use minikv_storage::engine::View;
 use minikv_storage::log::WriteKind;
 
@@ -325,16 +325,6 @@ impl Router {
         ))
     }
 
-    /// The credential for an access key, and the tenant it belongs to.
-    pub(crate) async fn credential(
-        &self,
-        access_key: &str,
-    ) -> Result<Option<row::Credential>, KvError> {
-        self.directory()?
-            .query(|view| read::credential(view, access_key))
-            .await
-    }
-
     pub(crate) async fn root_credentials(&self) -> Result<Credentials, KvError> {
         let all = self.directory()?.query(read::credentials).await?;
         let root = all.into_iter().find(|(_, credential)| credential.root);
@@ -383,11 +373,10 @@ impl Router {
         credential: Option<row::Credential>,
         revision: u64,
     ) -> Result<(), KvError> {
-        let is_checked = self.cluster_cache.version() >= state::identity::VERSION;
         let body = Body::PutCredential(wire::PutCredential {
             access_key,
             credential,
-            identity: is_checked.then_some(revision),
+            identity: Some(revision),
         });
         self.directory_command(body, WriteKind::Releasing)
             .await

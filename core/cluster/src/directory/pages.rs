@@ -122,7 +122,6 @@ pub struct IdentityRange<'a> {
     pub lookup: IndexLookup<'a>,
 }
 
-#[doc(hidden)]
 impl IdentityView<'_> {
     /// The rows under `table` whose remaining keys begin with `prefix`, starting at `from`.
     fn scan(

@@ -24,7 +24,6 @@ use minikv_base::ids::GroupId;
 use minikv_base::types::{AccountId, KvError, Limit, QuotaAmount, Refusal, Usage};
 use minikv_proto::{entry as wire, row};
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
-use minikv_state::cluster_version::DEALS;
 use minikv_state::entry::Body;
 use minikv_state::quota_allocation::{ClosedGroupUsage, share_out};
 use minikv_state::read;
@@ -47,12 +46,6 @@ const MAX_WAITS: usize = 10;
 const WAIT_MS: u64 = 40;
 
 impl Router {
-    /// Replaces the limit of an account. On return, no group accepts more than the new limit
-    /// allows.
-    pub async fn set_limit(&self, account: AccountId, limit: Limit) -> Result<(), KvError> {
-        self.change_limit(account, &|_| limit).await.map(drop)
-    }
-
     /// Like `set_limit`, with a limit that depends on the current one. A concurrent change is not
     /// lost, because `change` then runs again. It must be idempotent.
     pub(crate) async fn change_limit(
@@ -60,7 +53,6 @@ impl Router {
         account: AccountId,
         change: &(dyn Fn(Limit) -> Limit + Sync),
     ) -> Result<Limit, KvError> {
-        self.require_version(DEALS).await?;
         let dealing = self.deal_new_limit(account, change);
         self.waiting.alone(account, dealing).await
     }

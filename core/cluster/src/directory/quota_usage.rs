@@ -8,7 +8,6 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use minikv_base::types::{AccountId, KvError, Limit, QuotaAmount, Usage};
 use minikv_proto::row;
-use minikv_state::cluster_version::DEALS;
 use minikv_state::read;
 
 use crate::group::Group;
@@ -44,13 +43,6 @@ pub(super) struct AccountUsageReport {
 impl AccountUsageReport {
     pub(super) fn limit(&self) -> Limit {
         Limit::of_row(&self.deal)
-    }
-
-    /// Whether an entry of any allocation is committed. If so, the cluster has the version that
-    /// allocations require.
-    fn was_ever_limited(&self) -> bool {
-        let mut groups = self.groups.iter();
-        self.deal.epoch > 0 || groups.any(|(_, of)| of.account.epoch > 0)
     }
 
     /// Whether any group is taking part in an allocation that group 0 has not decided yet.
@@ -153,15 +145,9 @@ impl Router {
             let standing = GroupAccountUsage::of(&group, account).await?;
             Ok::<_, KvError>((group, standing))
         });
-        let look = AccountUsageReport {
+        Ok(AccountUsageReport {
             deal,
             groups: try_join_all(groups).await?,
-        };
-        if look.was_ever_limited() {
-            // Other nodes may have just raised the cluster version, and this node must allocate the
-            // same way they do.
-            self.cluster_cache.learn_version(DEALS);
-        }
-        Ok(look)
+        })
     }
 }

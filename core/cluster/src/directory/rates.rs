@@ -8,7 +8,6 @@ use minikv_base::ids::TenantId;
 use minikv_base::types::KvError;
 use minikv_proto::entry as wire;
 use minikv_proto::rates::TenantRates;
-use minikv_state::cluster_version::TENANT_RATES;
 use minikv_state::entry::Body;
 use minikv_state::read;
 use minikv_storage::engine::{EngineError, View};
@@ -54,7 +53,6 @@ impl Router {
             if rates == old {
                 return Ok(rates);
             }
-            self.require_version(TENANT_RATES).await?;
             let body = Body::PutOpaque(wire::PutOpaque {
                 table: u32::from(TABLE),
                 key: Bytes::copy_from_slice(&key),

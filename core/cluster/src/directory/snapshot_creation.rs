@@ -25,7 +25,6 @@ use minikv_proto::entry as wire;
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::bucket_snapshots::catalog::{SnapshotError, is_valid_name};
 use minikv_state::bucket_snapshots::cuts;
-use minikv_state::cluster_version::BUCKET_SNAPSHOTS;
 use minikv_state::entry::Body;
 use minikv_state::intent::{TxnRef, TxnState, txn_name};
 use minikv_state::{command, read};
@@ -59,7 +58,6 @@ impl Router {
             if matches!(new, NewSnapshot::Named(name) if !is_valid_name(name)) {
                 return Err(SnapshotError::InvalidName);
             }
-            self.require_version(BUCKET_SNAPSHOTS).await?;
             let deadline = clock::now() + PREPARE_TIMEOUT;
             loop {
                 let creation = before(deadline, Creation::plan(self, bucket, new)).await?;

@@ -13,7 +13,6 @@ use minikv_base::types::KvError;
 use minikv_proto::bucket_snapshot::{CutList, SetSchedule, SnapshotSchedule, command::What};
 use minikv_state::apply_result::Done;
 use minikv_state::bucket_snapshots::catalog::{BucketSnapshots, SnapshotError, is_valid_schedule};
-use minikv_state::cluster_version::BUCKET_SNAPSHOTS;
 use minikv_state::command::bucket_snapshot;
 use minikv_storage::engine::EngineError;
 use minikv_storage::log::WriteKind;
@@ -23,7 +22,6 @@ use super::{Outcome, unexpected};
 use crate::shard::router::Router;
 
 impl IdentityView<'_> {
-    #[doc(hidden)]
     pub fn bucket_snapshots(&self, bucket: BucketId) -> Result<BucketSnapshots, EngineError> {
         BucketSnapshots::read(self.view, bucket)
     }
@@ -46,11 +44,9 @@ impl Router {
         bucket: BucketId,
         name: &str,
     ) -> Result<(), SnapshotError> {
-        // A mistyped name must not raise the cluster version.
         if self.bucket_snapshots(bucket).await?.by_name(name).is_none() {
             return Err(SnapshotError::NotFound);
         }
-        self.require_version(BUCKET_SNAPSHOTS).await?;
         let groups = self.data_groups()?;
         let delete = bucket_snapshot(bucket, What::Delete(name.to_owned()));
         let ids = match self.directory_command(delete, WriteKind::Releasing).await? {
@@ -81,7 +77,6 @@ impl Router {
         if self.bucket_snapshots(bucket).await?.schedule == schedule {
             return Ok(());
         }
-        self.require_version(BUCKET_SNAPSHOTS).await?;
         let set = bucket_snapshot(bucket, What::SetSchedule(SetSchedule { schedule }));
         self.directory_command(set, WriteKind::Releasing).await?;
         Ok(())

@@ -19,12 +19,13 @@ use super::Outcome;
 use crate::shard::router::Router;
 
 /// Number of the table in group 0.
-pub(crate) fn number(table: SharedTable) -> u8 {
+pub fn number(table: SharedTable) -> u8 {
     match table {
         SharedTable::Targets => 4,
         SharedTable::Deliveries => 5,
         SharedTable::Sites => 6,
         SharedTable::Replications => 7,
+        SharedTable::Destinations => 13,
     }
 }
 
@@ -32,7 +33,7 @@ pub(crate) fn number(table: SharedTable) -> u8 {
 pub(crate) const BACKUPS: u8 = 12;
 
 fn hex(id: &[u8]) -> String {
-    id.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex_simd::encode_to_string(id, hex_simd::AsciiCase::Lower)
 }
 
 impl Router {

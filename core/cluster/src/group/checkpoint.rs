@@ -136,7 +136,7 @@ impl Checkpoints {
     async fn bound_blob_scan(&self, job: Job) {
         let limit = self.limits.log_bytes.saturating_mul(BLOB_BYTES_FACTOR);
         loop {
-            self.store.places.wait_for_blob_bytes(limit).await;
+            self.store.locations.wait_for_blob_bytes(limit).await;
             if job.report(self.make_for_places().await).is_none() {
                 clock::sleep(RETRY_DELAY).await;
             }
@@ -165,9 +165,11 @@ impl Checkpoints {
             .registry
             .all()
             .max_by_key(|group| group.replica.engine.overlay_bytes());
-        let places = self.store.overlay_bytes();
+        let locations = self.store.overlay_bytes();
         let made = match largest {
-            Some(group) if group.replica.engine.overlay_bytes() > places => self.make(&group).await,
+            Some(group) if group.replica.engine.overlay_bytes() > locations => {
+                self.make(&group).await
+            }
             _ => self.make_for_places().await,
         };
         if self.budget.is_over() {

@@ -86,7 +86,6 @@ impl ClusterCache {
 
     /// If this node's clock, which shows `now_ms`, is wrong, returns how many milliseconds it is
     /// ahead of the majority.
-    #[doc(hidden)]
     pub fn clock_error(&self, now_ms: u64) -> Option<i64> {
         let is_near = |reading: &Reading| reading.ahead_of(now_ms).abs() <= TOLERANCE_MS;
         // The common case must not allocate, because this is called for every entry.

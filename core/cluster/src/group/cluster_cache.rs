@@ -74,9 +74,9 @@ impl ClusterState {
         })
     }
 
-    pub fn to_wire(&self) -> peer::DirectoryIs {
+    pub fn to_wire(&self) -> peer::DirectoryResponse {
         let placements = self.placements.iter();
-        peer::DirectoryIs {
+        peer::DirectoryResponse {
             nodes: self.nodes.values().cloned().collect(),
             placements: placements
                 .map(|(group, placement)| peer::GroupPlacement {
@@ -87,14 +87,12 @@ impl ClusterState {
             data_groups: u32::from(self.data_groups),
             replicas: self.replicas.wanted as u32,
             replicas_revision: self.replicas.revision,
-            // `ClusterCache::to_wire` fills in these three fields.
-            version: 0,
-            now_ms: 0,
-            drives_revision: 0,
+            // The other fields describe the sender, which fills them in.
+            ..peer::DirectoryResponse::default()
         }
     }
 
-    pub fn of_wire(said: peer::DirectoryIs) -> ClusterState {
+    pub fn of_wire(said: peer::DirectoryResponse) -> ClusterState {
         let placements = said.placements.into_iter().filter_map(|placed| {
             let group = u16::try_from(placed.group).ok()?;
             Some((GroupId(group), placed.placement?))
@@ -186,13 +184,11 @@ impl ClusterState {
 }
 
 impl ClusterCache {
-    #[doc(hidden)]
     pub fn clock(&self) -> &Arc<NodeClock> {
         &self.clock
     }
 
     /// The hashes of the nodes' keys that this node has on its disk (`node::peer_keys`).
-    #[doc(hidden)]
     pub fn saved_keys(&self) -> &RwLock<BTreeMap<u64, Bytes>> {
         &self.saved_keys
     }
@@ -247,19 +243,13 @@ impl ClusterCache {
     /// the current version or reject the request. A single node then raises the version, so the
     /// features become available shortly.
     pub fn may_write(&self, version: ClusterVersion) -> bool {
-        if version <= self.version() {
+        if version <= self.version().max(ClusterVersion::OLDEST) {
             return true;
         }
         if self.wanted.fetch_max(version.0, Ordering::AcqRel) < version.0 {
             self.wanted_more.notify_one();
         }
         false
-    }
-
-    /// Sends another wakeup to the task that raises the version. The task may have been busy with
-    /// startup when `may_write` returned false.
-    pub(crate) fn want_again(&self) {
-        self.wanted_more.notify_one();
     }
 
     /// The newest version for which `may_write` returned false.
@@ -273,9 +263,9 @@ impl ClusterCache {
     }
 
     /// The directory state for a peer, without the rows if the peer's digest shows that it has them.
-    pub fn to_wire(&self, known_digest: u64) -> peer::DirectoryIs {
+    pub fn to_wire(&self, known_digest: u64) -> peer::DirectoryResponse {
         let rows = self.with(|known| (known.digest() != known_digest).then(|| known.to_wire()));
-        peer::DirectoryIs {
+        peer::DirectoryResponse {
             version: self.version().0,
             now_ms: clock::wall_ms(),
             drives_revision: self.drives_revision(),

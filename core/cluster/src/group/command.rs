@@ -70,7 +70,7 @@ impl<'a> Proposal<'a> {
     /// The cluster version that it needs.
     pub(crate) fn needs(&self) -> ClusterVersion {
         let body = self.entry.body.as_ref();
-        body.map_or(ClusterVersion::FIRST, needed_by)
+        body.map_or(ClusterVersion::OLDEST, needed_by)
     }
 
     /// The approximate number of bytes that it takes in the log.

@@ -99,7 +99,6 @@ impl Group {
     }
 
     /// Whether recent heartbeats suggest that a read would succeed. No read may rely on this.
-    #[doc(hidden)]
     pub fn is_idle_and_connected(&self) -> bool {
         matches!(self.status(), MemberStatus::Serving { .. })
             && !self.has_unreadable_rows()

@@ -28,14 +28,13 @@ use crate::time::{ClockProblem, NodeClock};
 
 /// After an election or a jump, commands wait this long for the clocks to be compared.
 const POLL_WAIT: Duration = Duration::from_secs(2);
-/// How long a single node may take to raise its version and create the `time` row.
-const UPGRADE_WAIT: Duration = Duration::from_secs(5);
+/// How long a single node may take of an older release to create the `time` row.
+const MIGRATION_WAIT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Group {
     /// Without this, as in offline recovery, entries get the time of the wall clock.
-    #[doc(hidden)]
     pub fn set_clock(&self, clock: Arc<NodeClock>) {
         _ = self.clock.set(clock);
     }
@@ -132,7 +131,7 @@ impl Group {
             let periods = UntrustedPeriods::read(&*self.replica.view()).map_err(unreadable)?;
             if !periods.are_recorded() {
                 let waited = self.memory.has_led_for().min(node_clock.untrusted_for());
-                if node_clock.is_alone() && node_clock.may_be_reset() && waited < UPGRADE_WAIT {
+                if node_clock.is_alone() && node_clock.may_be_reset() && waited < MIGRATION_WAIT {
                     clock::sleep(CHECK_INTERVAL).await;
                     continue;
                 }

@@ -38,7 +38,6 @@ impl Group {
 
     /// The end of the log when this process first won an election. A leader has all committed entries,
     /// so none from before this start has a higher index.
-    #[doc(hidden)]
     pub fn first_led_index(&self) -> Option<u64> {
         self.first_led_index.get().copied()
     }

@@ -25,7 +25,7 @@ use minikv_base::env::clock;
 use minikv_base::ids::NodeId;
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::{KvError, Refusal};
-use minikv_proto::peer::{self, ask, proposed, reply};
+use minikv_proto::peer::{self, peer_request, proposed, reply};
 use minikv_state::apply_result::ApplyResult;
 use minikv_state::cluster_version::ClusterVersion;
 use minikv_state::entry;
@@ -150,7 +150,7 @@ impl Group {
         kind: WriteKind,
     ) -> Attempt {
         use proposed::Outcome;
-        let propose = ask::What::Propose(peer::Propose {
+        let propose = peer_request::What::Propose(peer::Propose {
             entry,
             releasing: kind != WriteKind::Ordinary,
             // The transport fills this in.
@@ -264,7 +264,7 @@ impl Group {
 }
 
 /// The error message for a cluster version that is too low.
-pub(crate) fn too_new(needs: ClusterVersion) -> String {
+fn too_new(needs: ClusterVersion) -> String {
     format!(
         "this operation needs cluster version {needs}, which this cluster does not have yet: once all nodes run the newer minikv, raise it with `minikv cluster upgrade`"
     )

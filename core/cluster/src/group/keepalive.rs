@@ -14,7 +14,7 @@ use std::time::Duration;
 use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId, StageId};
 use minikv_base::jobs::{JobError, Jobs};
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_proto::row;
 
 use super::Group;
@@ -50,7 +50,7 @@ pub async fn run(groups: std::sync::Arc<Registry>, interval: Duration, jobs: Job
             if stages.is_empty() && pins.is_empty() {
                 return Ok(());
             }
-            tell(&group, stages, pins, interval).await
+            report(&group, stages, pins, interval).await
         });
         let told = futures::future::join_all(told).await;
         job.report(told.into_iter().collect::<Result<(), JobError>>());
@@ -58,7 +58,7 @@ pub async fn run(groups: std::sync::Arc<Registry>, interval: Duration, jobs: Job
 }
 
 /// Reports to the current leader. A node that is not the leader responds with the leader's ID.
-async fn tell(
+async fn report(
     group: &Group,
     stages: Vec<StageId>,
     pins: Vec<StageId>,
@@ -82,7 +82,7 @@ async fn tell(
         if !asked.insert(node) {
             continue;
         }
-        let leader = tell_node(&**peers, node, group.id, (&stages, &pins), interval).await;
+        let leader = report_to(&**peers, node, group.id, (&stages, &pins), interval).await;
         match leader {
             Ok(leader) if leader == node || leader == this => return Ok(()),
             // The node knows no leader.
@@ -100,7 +100,7 @@ async fn tell(
 }
 
 /// Returns the leader according to `node`.
-async fn tell_node(
+async fn report_to(
     peers: &dyn Peers,
     node: NodeId,
     group: GroupId,
@@ -114,7 +114,7 @@ async fn tell_node(
         if some_stages.is_none() && some_pins.is_none() {
             return Ok(leader);
         }
-        let touch = ask::What::Touch(peer::Touch {
+        let touch = peer_request::What::Touch(peer::Touch {
             stages: names(some_stages),
             pins: names(some_pins),
             believe_ms: (interval * BELIEVED_INTERVALS).as_millis() as u64,

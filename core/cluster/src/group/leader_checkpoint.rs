@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use parking_lot::Mutex;
 
 use crate::replica::SnapshotError;
@@ -68,7 +68,7 @@ impl LeaderCheckpoint {
     /// expires.
     async fn ask<T>(
         &self,
-        what: ask::What,
+        what: peer_request::What,
         decode: impl Fn(reply::What) -> Option<T>,
     ) -> Result<T, SnapshotError> {
         let link = || LinkDelay::new(Some(self.peers.clone()), [self.from]);
@@ -103,7 +103,7 @@ impl LeaderCheckpoint {
 
 impl SnapshotSource for LeaderCheckpoint {
     fn piece(&self, file: usize, at: u64) -> BoxFuture<'_, Result<Bytes, SnapshotError>> {
-        let what = ask::What::Piece(peer::Piece {
+        let what = peer_request::What::Piece(peer::Piece {
             checkpoint: self.checkpoint,
             file: file as u32,
             at,
@@ -118,7 +118,7 @@ impl SnapshotSource for LeaderCheckpoint {
         &self,
         names: Vec<peer::PayloadName>,
     ) -> BoxFuture<'_, Result<Vec<peer::Payload>, SnapshotError>> {
-        let what = ask::What::Payloads(peer::Payloads {
+        let what = peer_request::What::Payloads(peer::Payloads {
             checkpoint: self.checkpoint,
             names,
         });

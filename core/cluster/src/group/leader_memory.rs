@@ -273,7 +273,6 @@ impl LeaderMemory {
         self.inner.lock().remote_pins.pin(stage, now, now + time);
     }
 
-    #[doc(hidden)]
     pub fn is_pinned(&self, stage: StageId) -> bool {
         minikv_base::planted!("pins-ignored" => return false);
         let inner = self.inner.lock();

@@ -12,7 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
@@ -59,7 +59,7 @@ impl LeaderSearch {
 pub(super) async fn query(peers: &dyn Peers, group: GroupId, nodes: Vec<NodeId>) -> Option<NodeId> {
     let requests = nodes.into_iter().map(|node| {
         // An empty `Touch` reports nothing as in use, so it is a pure query.
-        let what = ask::What::Touch(peer::Touch::default());
+        let what = peer_request::What::Touch(peer::Touch::default());
         let response = peers.ask(node, group, what, RESPONSE_TIMEOUT);
         async move { (node, response.await) }
     });

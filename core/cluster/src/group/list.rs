@@ -18,7 +18,6 @@ use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::KvError;
 use minikv_proto::control::{request, response};
 use minikv_proto::listing::{Page, PageRequest, ReadPosition};
-use minikv_state::cluster_version::KEY_INDEX;
 use minikv_state::list_page::{GroupListing, shorten};
 use minikv_storage::engine::{View, unreadable};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -67,10 +66,6 @@ impl Group {
         let Some(others) = self.others() else {
             return self.list_here(self.read().await?, listing).await;
         };
-        if others.cluster_version() < KEY_INDEX {
-            // Other nodes may run a build that sends only rows.
-            return Box::pin(self.query(|view| listing.read(view))).await;
-        }
         let local = match self.read_source(others).await? {
             ReadSource::Local(view) => return self.list_here(view, listing).await,
             ReadSource::Remote(local) => local,
@@ -139,7 +134,6 @@ impl Group {
     }
 
     /// Serves a node that cannot use a replica of its own.
-    #[doc(hidden)]
     pub async fn list_for_peer(&self, request: PageRequest) -> Result<Page, KvError> {
         self.replica.store.repair_budget.note_request();
         let view = match request.confirmed {

@@ -108,7 +108,18 @@ pub enum MemberStatus {
     Refused(String),
 }
 
-/// A group, and this node's replica of it if there is one.
+/// A Raft group, and this node's replica of it if there is one. Callers write with `propose` and read with `query`,
+/// and need not know which node leads. Here, node 2 proposes a put while the leader changes:
+///
+/// | Step                                          | Raft log                       | Effect                        |
+/// |-----------------------------------------------|--------------------------------|-------------------------------|
+/// | node 2 forwards the put to node 1, the leader | 41: put, session 5, sequence 9 | writes, and stores the result |
+/// | node 1 fails before it responds               |                                | the outcome is unknown        |
+/// | node 3 is elected                             | 42: blank                      |                               |
+/// | node 2 resends the put to node 3              | 43: put, session 5, sequence 9 | returns the stored result     |
+///
+/// The put is in the log twice, but takes effect once. The caller sees one call and one result, and a `query` that
+/// starts afterwards sees the put on any node.
 pub struct Group {
     pub id: GroupId,
     pub replica: Arc<Replica>,
@@ -141,7 +152,6 @@ pub struct Group {
     rounds: Arc<Rounds>,
     status: RwLock<MemberStatus>,
     /// Whether the replica was stopped because its leader lacks entries that it has committed.
-    #[doc(hidden)]
     pub diverged: AtomicBool,
     raft: RwLock<Option<RaftHandle>>,
     raft_replaced: Notify,

@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_state::cluster_version::ClusterVersion;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -84,10 +83,6 @@ impl OtherNodes {
             confirm_hints: ConfirmHints::new(term_requests),
             hedges: Semaphore::new(MAX_HEDGED_READS),
         }
-    }
-
-    pub(super) fn cluster_version(&self) -> ClusterVersion {
-        self.cluster_cache.version()
     }
 
     pub(super) fn node_count(&self) -> usize {
@@ -203,7 +198,6 @@ impl Group {
     }
 
     /// An index that is at least that of every state which `query` has read so far.
-    #[doc(hidden)]
     pub fn newest_index_read(&self) -> u64 {
         let remote = self
             .others()

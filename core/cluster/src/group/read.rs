@@ -29,7 +29,7 @@ use minikv_base::env::task::race;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::KvError;
-use minikv_proto::peer::{self, ask, read_at, reply};
+use minikv_proto::peer::{self, peer_request, read_at, reply};
 use minikv_storage::engine::View;
 
 use super::confirm::ReadPosition;
@@ -116,7 +116,7 @@ impl Rounds {
 
 impl Group {
     /// Waits until reading the engine is linearizable.
-    pub async fn confirm_read(&self) -> Result<(), KvError> {
+    pub(crate) async fn confirm_read(&self) -> Result<(), KvError> {
         if self.is_remote() {
             return Err(KvError::Unavailable(format!(
                 "{} has no replica on this node",
@@ -320,7 +320,7 @@ impl ReadIndexClient {
     }
 
     async fn ask(&self, leader: NodeId) -> Result<u64, ReadIndexError> {
-        let what = ask::What::ReadIndex(peer::ReadIndex {});
+        let what = peer_request::What::ReadIndex(peer::ReadIndex {});
         let asked = self
             .peers
             .ask(leader, self.group, what, LEADER_ANSWER_TIMEOUT);

@@ -109,19 +109,17 @@ async fn drop_in_time(views: Weak<HeldViews>, id: u64) {
 }
 
 impl Group {
-    /// Serves a request for rows from a node without a replica.
-    pub async fn rows_for_peer(&self, asked: peer::Rows) -> peer::RowsAre {
-        self.rows_for_node(None, asked).await
-    }
-
     /// The same, but holds a view longer while the link to that node is busy.
-    #[doc(hidden)]
-    pub async fn rows_for_node(&self, from: Option<NodeId>, asked: peer::Rows) -> peer::RowsAre {
+    pub async fn rows_for_node(
+        &self,
+        from: Option<NodeId>,
+        asked: peer::Rows,
+    ) -> peer::RowsResponse {
         self.replica.store.repair_budget.note_request();
         let rows = self.rows_of_one_view(from, asked).await;
-        rows.unwrap_or_else(|error| peer::RowsAre {
+        rows.unwrap_or_else(|error| peer::RowsResponse {
             refused: error.to_string(),
-            ..peer::RowsAre::default()
+            ..peer::RowsResponse::default()
         })
     }
 
@@ -129,13 +127,13 @@ impl Group {
         &self,
         from: Option<NodeId>,
         asked: peer::Rows,
-    ) -> Result<peer::RowsAre, KvError> {
+    ) -> Result<peer::RowsResponse, KvError> {
         let delay = || LinkDelay::new(self.peers.clone(), from);
         if asked.moment != 0 {
             let view = self.read_views.find(asked.moment, delay());
             let gone = || KvError::Unavailable("the read view has expired".to_owned());
             let answer = rows_of(&*view.ok_or_else(gone)?, &asked).map_err(unreadable)?;
-            return Ok(peer::RowsAre {
+            return Ok(peer::RowsResponse {
                 moment: asked.moment,
                 ..answer.rows
             });
@@ -153,14 +151,14 @@ impl Group {
 
 /// As many of the requested rows as fit into a message.
 pub struct RowsResponse {
-    pub rows: peer::RowsAre,
+    pub rows: peer::RowsResponse,
     /// More rows remain.
     pub is_full: bool,
 }
 
 pub(crate) fn rows_of(view: &dyn View, asked: &peer::Rows) -> Result<RowsResponse, EngineError> {
     let mut answer = RowsResponse {
-        rows: peer::RowsAre::default(),
+        rows: peer::RowsResponse::default(),
         is_full: false,
     };
     let mut bytes = 0;

@@ -37,7 +37,7 @@ use minikv_base::env::{clock, transit};
 use minikv_base::ids::NodeId;
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::KvError;
-use minikv_proto::peer::{ask, reply};
+use minikv_proto::peer::{peer_request, reply};
 use minikv_storage::engine::damage::{DamagedFile, RepairedFile};
 use minikv_storage::engine::export::Export;
 use minikv_storage::engine::incoming::ReceivedCheckpoint;
@@ -232,7 +232,7 @@ impl Group {
     ) -> BoxFuture<'a, Result<(), KvError>> {
         Box::pin(async move {
             if let Some((node, view)) = fetched.held_view {
-                let what = ask::What::Rows(missing.to_wire(view));
+                let what = peer_request::What::Rows(missing.to_wire(view));
                 let answer = peers.ask(node, self.id, what, ANSWER_TIMEOUT).await;
                 if let Ok(reply::What::Rows(answer)) = answer
                     && answer.moment == view
@@ -244,7 +244,7 @@ impl Group {
             }
             let all = &fetched.rows.and(missing);
             let new = self.ask_any_replica(others, |node| {
-                let what = ask::What::Rows(all.to_wire(0));
+                let what = peer_request::What::Rows(all.to_wire(0));
                 let answer = peers.ask(node, self.id, what, ANSWER_TIMEOUT);
                 async move { Ok(Fetched::from_answer(others, node, all, answer.await?)) }
             });

@@ -118,7 +118,7 @@ impl RemoteRows {
 
     /// Adds the rows from the response to the request for `asked`. A response holds a prefix of the
     /// requested rows. Returns false and adds nothing if the response does not match the request.
-    pub fn take(&mut self, asked: &MissingRows, answer: peer::RowsAre) -> bool {
+    pub fn take(&mut self, asked: &MissingRows, answer: peer::RowsResponse) -> bool {
         let (gets, scans) = (answer.gets.len(), answer.scans.len());
         let is_too_much = gets > asked.gets.len() || scans > asked.scans.len();
         if !answer.refused.is_empty() || is_too_much || gets + scans == 0 {

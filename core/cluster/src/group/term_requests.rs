@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -74,7 +74,7 @@ impl TermRequests {
         let mut groups: Vec<u32> = waiters.iter().map(|(group, _)| group.0.into()).collect();
         groups.sort_unstable();
         groups.dedup();
-        let request = ask::What::ReadTerms(peer::ReadTerms { groups });
+        let request = peer_request::What::ReadTerms(peer::ReadTerms { groups });
         let terms = match peers
             .ask(node, GroupId::DIRECTORY, request, RESPONSE_TIMEOUT)
             .await
@@ -139,10 +139,10 @@ mod tests {
             &self,
             _: NodeId,
             _: GroupId,
-            what: ask::What,
+            what: peer_request::What,
             _: Duration,
         ) -> BoxFuture<'static, Result<reply::What, PeerError>> {
-            let ask::What::ReadTerms(request) = what else {
+            let peer_request::What::ReadTerms(request) = what else {
                 panic!("{what:?}")
             };
             let mut sent = self.0.lock();

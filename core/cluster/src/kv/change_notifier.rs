@@ -9,13 +9,14 @@
 //! * a reader is woken by any change that it did not see before it started waiting;
 //! * nothing is polled while there are no readers.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::{Either, join_all};
 use minikv_base::env::task::race;
 use minikv_base::env::{clock, task};
+use minikv_base::erased::{Erased, WeakErased};
 use minikv_base::ids::GroupId;
 use minikv_state::read;
 use parking_lot::Mutex;
@@ -48,7 +49,7 @@ struct FeedSignal {
 }
 
 impl FeedSignal {
-    fn tell(&self) {
+    fn signal(&self) {
         self.count.fetch_add(1, Ordering::SeqCst);
         self.more.notify_waiters();
     }
@@ -85,7 +86,7 @@ impl Kv {
         let mut is_running = look_out.is_running.lock();
         if !*is_running {
             *is_running = true;
-            task::spawn(run(Arc::downgrade(&self.inner)));
+            task::spawn(run(Erased::downgrade(&self.inner)));
         }
         ChangeNotifier { news, seen }
     }
@@ -104,12 +105,12 @@ impl FeedWatcher {
 impl Drop for FeedWatcher {
     /// The node is stopping. Each reader finds that out from its next page.
     fn drop(&mut self) {
-        self.news.tell();
+        self.news.signal();
     }
 }
 
 /// Watches all groups until no readers remain.
-async fn run(kv: Weak<Inner>) {
+async fn run(kv: WeakErased<Inner>) {
     let mut groups = groups_of(&kv);
     while let Some(known) = groups {
         let looks = known.iter().map(|group| look_out(kv.clone(), *group));
@@ -125,13 +126,13 @@ async fn run(kv: Weak<Inner>) {
 
 /// Returns `None` if the node has stopped, or if no readers remain, in which case the next reader
 /// starts a new watcher.
-fn groups_of(kv: &Weak<Inner>) -> Option<Vec<GroupId>> {
+fn groups_of(kv: &WeakErased<Inner>) -> Option<Vec<GroupId>> {
     let kv = kv.upgrade().filter(|kv| !kv.look_out.ends())?;
     Some(kv.router.map().groups().collect())
 }
 
 /// Returns when the set of groups to watch has changed.
-async fn other_groups(kv: &Weak<Inner>, known: &[GroupId]) -> Option<Vec<GroupId>> {
+async fn other_groups(kv: &WeakErased<Inner>, known: &[GroupId]) -> Option<Vec<GroupId>> {
     loop {
         clock::sleep(CONFIRM_INTERVAL).await;
         let groups = groups_of(kv);
@@ -142,7 +143,7 @@ async fn other_groups(kv: &Weak<Inner>, known: &[GroupId]) -> Option<Vec<GroupId
 }
 
 /// Notifies readers whenever the end of one group's feed moves.
-async fn look_out(kv: Weak<Inner>, id: GroupId) {
+async fn look_out(kv: WeakErased<Inner>, id: GroupId) {
     let (mut known, mut applied, mut sure_at) = (None, 0, clock::now());
     loop {
         let looked_at = clock::now();
@@ -172,7 +173,7 @@ async fn look_out(kv: Weak<Inner>, id: GroupId) {
         {
             known = end;
             let Some(kv) = kv.upgrade() else { return };
-            kv.look_out.news.tell();
+            kv.look_out.news.signal();
         }
         // Nothing is applied locally for a remote group.
         let interval = if group.is_remote() || group.is_older_than_answers() {

@@ -20,7 +20,6 @@ use minikv_base::types::{
 };
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::ApplyResult;
-use minikv_state::cluster_version::{CHANGES, UNCOVERED};
 use minikv_state::entry::Body;
 use minikv_state::read::{self, FeedPage, FeedRead};
 use minikv_storage::engine::View;
@@ -40,8 +39,7 @@ enum Restores {
 
 impl Kv {
     /// A token for the current position: every change acknowledged from now on comes after it. The
-    /// groups start recording changes at the first call. If the cluster version is too old, returns
-    /// `Refused(Unsupported)` with the command that raises it.
+    /// groups start recording changes at the first call.
     pub async fn feed_now(&self) -> Result<FeedToken, KvError> {
         let groups = self.router().data_groups()?;
         let ends = groups.iter().map(|group| self.end_of_feed(group));
@@ -57,19 +55,11 @@ impl Kv {
         if let Some(end) = group.query(read::end_of_feed).await? {
             return Ok(end);
         }
-        self.begin_feed(group).await?;
+        keep_changes(group).await?;
         let end = group.query(read::end_of_feed).await?;
         end.ok_or_else(|| {
             KvError::Unavailable(format!("{} is not recording changes yet", group.id))
         })
-    }
-
-    async fn begin_feed(&self, group: &Group) -> Result<(), KvError> {
-        self.router().require_version(CHANGES).await?;
-        // Do not use `may_write` here: it would raise the version of a single node, and end its
-        // rollback window, just for an optional field.
-        let record_uncovered = self.router().cluster_cache.version() >= UNCOVERED;
-        keep_changes(group, KEPT, record_uncovered).await
     }
 
     /// Changes after a token. `limit` is divided evenly among the groups, with at least one for
@@ -85,7 +75,6 @@ impl Kv {
     }
 
     /// Like `changes`, for a token that is saved in the store itself, and so is restored with it.
-    #[doc(hidden)]
     pub async fn changes_across_restores(
         &self,
         after: &FeedToken,
@@ -115,15 +104,6 @@ impl Kv {
             token.set(group.id, position);
         }
         Ok(token)
-    }
-
-    /// Makes each group keep only this many changes, so that a test can overflow the feed.
-    #[doc(hidden)]
-    pub async fn limit_feed(&self, limit: u64) -> Result<(), KvError> {
-        for group in self.router().data_groups()? {
-            keep_changes(&group, limit, true).await?;
-        }
-        Ok(())
     }
 
     async fn read_feeds(
@@ -169,18 +149,18 @@ impl Kv {
 }
 
 /// Upgrades a feed that was started before cluster version 6, so that it records the older version
-/// that a removal exposes. The cluster must already have version 6.
+/// that a removal exposes.
 pub async fn upgrade_feed(group: &Group) -> Result<(), KvError> {
     if group.query_stale(read::feed_needs_upgrade).await? {
-        keep_changes(group, KEPT, true).await?;
+        keep_changes(group).await?;
     }
     Ok(())
 }
 
-async fn keep_changes(group: &Group, limit: u64, record_uncovered: bool) -> Result<(), KvError> {
+async fn keep_changes(group: &Group) -> Result<(), KvError> {
     let body = Body::KeepChanges(wire::KeepChanges {
-        limit,
-        record_uncovered,
+        limit: KEPT,
+        record_uncovered: true,
     });
     match group.propose_idempotent(body).await? {
         ApplyResult::Done(_) => Ok(()),

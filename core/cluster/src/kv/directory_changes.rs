@@ -37,7 +37,6 @@ impl DirectoryChanges {
 impl Kv {
     /// Returns `led_directory`, and the changes since it had an earlier value. `None` means that
     /// anything may have changed.
-    #[doc(hidden)]
     pub fn directory_changes(
         &self,
         since: Option<u64>,

@@ -8,7 +8,6 @@ use futures::future::{BoxFuture, try_join_all};
 use minikv_base::ids::{BucketId, VersionId};
 use minikv_base::types::KvError;
 use minikv_base::types::preserved::Preserved;
-use minikv_state::cluster_version::PRESERVED_HISTORY;
 use minikv_state::preserved::{history_start, seq_of_alias};
 
 use super::Kv;
@@ -16,20 +15,12 @@ use super::plan::CommandPlan;
 
 impl Kv {
     /// Returns a handle whose new versions and delete markers get this ID, time and ETag.
-    #[doc(hidden)]
     pub fn preserving(self, preserved: Preserved) -> Kv {
         let preserved = Some(Arc::new(preserved));
         Kv { preserved, ..self }
     }
 
-    /// Fails unless every node can apply a preserved version.
-    #[doc(hidden)]
-    pub fn require_preserving(&self) -> BoxFuture<'_, Result<(), KvError>> {
-        Box::pin(self.require_version(PRESERVED_HISTORY))
-    }
-
     /// The earliest time that an import has preserved in a bucket.
-    #[doc(hidden)]
     pub fn history_start(&self, bucket: BucketId) -> BoxFuture<'_, Result<Option<u64>, KvError>> {
         Box::pin(async move {
             let groups = self.router().data_groups()?;

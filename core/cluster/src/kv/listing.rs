@@ -10,7 +10,6 @@ use minikv_base::ids::VShard;
 use minikv_base::types::{
     Bucket, KvError, ListPage, ListPoint, ListRequest, UploadsItem, UploadsPage, UploadsRequest,
 };
-use minikv_state::cluster_version::KEY_INDEX;
 use minikv_state::list_merge::{Merge, MergeStep, PageLimits, covers_all};
 use minikv_state::list_page::GroupListing;
 use minikv_state::list_uploads;
@@ -30,9 +29,6 @@ const MAX_READS: usize = 8;
 const EXTRA_DEVIATIONS: f64 = 2.5;
 /// The same on a single node, where another round takes no messages and costs less than unused items.
 const EXTRA_DEVIATIONS_LOCAL: f64 = 0.5;
-/// Items per request to a remote group that sends only rows, when prefixes are rolled up. Each seek
-/// past a large prefix then takes a request, and the number of requests per read is limited.
-const MAX_ROLLED_UP_REMOTE: usize = 32;
 
 impl Kv {
     /// One page of a bucket's keys or versions, in key order (versions of a key newest first).
@@ -41,7 +37,6 @@ impl Kv {
     }
 
     /// Like `list`, but bounded in bytes and rows, so a truncated page may be short or empty.
-    #[doc(hidden)]
     pub async fn list_bounded(
         &self,
         bucket: &Bucket,
@@ -94,8 +89,6 @@ impl Kv {
                 after_hidden: request.after_hidden,
             };
             let mut merge = Merge::new(groups.len(), from, max, request.versions).within(limits);
-            let is_slow_to_seek =
-                !request.delimiter.is_empty() && self.cluster_version() < KEY_INDEX;
             let deviations = if groups.iter().all(|group| group.others().is_none()) {
                 EXTRA_DEVIATIONS_LOCAL
             } else {
@@ -112,11 +105,6 @@ impl Kv {
                 let share = share * (received / merge.item_count().max(1)).clamp(1, groups.len());
                 let mut pages = Vec::with_capacity(asks.len());
                 for (at, from) in asks {
-                    let most = if is_slow_to_seek && groups[at].is_remote() {
-                        MAX_ROLLED_UP_REMOTE
-                    } else {
-                        max + 1
-                    };
                     let listing = GroupListing {
                         vshards: mapped[at].clone(),
                         bucket: bucket.id,
@@ -124,7 +112,7 @@ impl Kv {
                             after: from.after,
                             after_version: from.after_version,
                             after_hidden: from.after_hidden,
-                            max: share.min(most) as u32,
+                            max: share.min(max + 1) as u32,
                             ..request.clone()
                         },
                         decisions: Decisions::new(),

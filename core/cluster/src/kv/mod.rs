@@ -21,6 +21,7 @@ mod get;
 mod head_many;
 mod imported;
 mod listing;
+mod local_replicas;
 mod objects;
 mod plan;
 mod quota;
@@ -42,15 +43,13 @@ use bytes::Bytes;
 pub use change_notifier::ChangeNotifier;
 pub use directory_changes::DirectoryChanges;
 use futures::future::BoxFuture;
+use minikv_base::erased::Erased;
 use minikv_base::ids::{BucketId, TenantId};
 use minikv_base::jobs::Jobs;
 use minikv_base::types::preserved::Preserved;
 pub use minikv_base::types::*;
 pub use minikv_proto::rates::TenantRates;
-pub use minikv_state::cluster_version::{
-    BLOCKED_ENCRYPTION, BUCKET_SNAPSHOTS, ClusterVersion, GROUPS_AND_PROVIDERS, ORIGINS,
-    POLICY_DIALECTS, REPLACES_TAGS, SUSPENSIONS, TENANT_DESTINATIONS, TENANT_RATES, WEBSITES,
-};
+pub use minikv_state::cluster_version::POLICY_DIALECTS;
 pub use minikv_state::identity::{EXTERNAL_USER_ROWS, SESSION_ROWS, SUSPENSION_ROWS};
 use minikv_state::read;
 pub use minikv_storage::engine::EngineError;
@@ -70,10 +69,21 @@ use crate::store::LocalStore;
 pub use crate::store::index_catalog::{DirectoryIndex, IndexTerm};
 use crate::txn::driver;
 
-/// A handle to the store through one node. Cheap to clone.
+/// A key-value client for the whole cluster, running inside one node. It routes each key to its Raft group, so callers
+/// deal only with buckets, keys and versions. Cheap to clone. To write and read a large object:
+///
+/// | Call                                    | Returns                          | Readers of the key see |
+/// |-----------------------------------------|----------------------------------|------------------------|
+/// | `bucket("photos")`                      | the `Bucket` for the other calls | the old version        |
+/// | `open_stage`, then `write` and `finish` | `Staged`: the body is durable    | the old version        |
+/// | `put` with `NewContent::Staged`         | `Written`                        | the new version        |
+/// | `head`                                  | the `Version`, without its data  | the new version        |
+/// | `content` of that version               | a stream of verified bytes       | the new version        |
+///
+/// An object of at most `inline_limit` bytes needs no stage: `put` takes its data as `NewContent::Inline`.
 #[derive(Clone)]
 pub struct Kv {
-    inner: Arc<Inner>,
+    inner: Erased<Inner>,
     recheck: Option<Recheck>,
     origin: Bytes,
     /// Set if the versions that this handle writes are imported.
@@ -98,7 +108,7 @@ pub struct Inner {
 impl Kv {
     pub fn new(inner: Inner) -> Kv {
         Kv {
-            inner: Arc::new(inner),
+            inner: Erased::new(inner),
             recheck: None,
             origin: Bytes::new(),
             preserved: None,
@@ -126,7 +136,6 @@ impl Kv {
     }
 
     /// Returns a handle whose transfers leave the shared buffers to others while `check` returns true.
-    #[doc(hidden)]
     pub fn with_throttle_check(self, check: ThrottleCheck) -> Kv {
         Kv {
             is_throttled: Some(check),
@@ -139,11 +148,7 @@ impl Kv {
     }
 
     fn origin(&self) -> Bytes {
-        // An optional field must not make a write raise a single node's version, which would end
-        // its rollback window.
         match &self.preserved {
-            None if self.origin.is_empty() => Bytes::new(),
-            _ if self.cluster_version() < ORIGINS => Bytes::new(),
             None => self.origin.clone(),
             Some(preserved) => preserved.followed_by(&self.origin),
         }
@@ -151,17 +156,6 @@ impl Kv {
 
     pub fn is_clustered(&self) -> bool {
         self.inner.is_clustered
-    }
-
-    /// The cluster version as this node knows it. Sends no request.
-    pub fn cluster_version(&self) -> ClusterVersion {
-        self.router().cluster_cache.version()
-    }
-
-    /// Succeeds if the cluster supports this version. A single node raises its version
-    /// automatically; a cluster returns `Refused(Unsupported)` with the command that raises it.
-    pub async fn require_version(&self, needed: ClusterVersion) -> Result<(), KvError> {
-        self.router().require_version(needed).await
     }
 
     /// The result of `recheck` for this bucket state, or true if no `recheck` is set.
@@ -180,7 +174,6 @@ impl Kv {
     }
 
     /// Unlike `now_ms`, this tells whether the time is good enough to delete by.
-    #[doc(hidden)]
     pub fn clock(&self) -> &crate::time::NodeClock {
         self.router().cluster_cache.clock()
     }
@@ -221,7 +214,6 @@ impl Kv {
     }
 
     /// Some of a tenant's buckets.
-    #[doc(hidden)]
     pub async fn select_buckets(
         &self,
         tenant: TenantId,
@@ -231,7 +223,6 @@ impl Kv {
     }
 
     /// Like `all_buckets`, but may omit buckets that lack the term.
-    #[doc(hidden)]
     pub async fn bucket_candidates(
         &self,
         index: DirectoryIndex,
@@ -243,7 +234,6 @@ impl Kv {
     }
 
     /// Lets this node build the index when a read asks for it.
-    #[doc(hidden)]
     pub fn define_index(&self, index: DirectoryIndex) {
         self.inner.store.index_catalog.add(index);
     }
@@ -331,17 +321,6 @@ impl Kv {
         self.router().root_credentials().await
     }
 
-    /// Returns `None` if the key does not exist.
-    pub async fn access_key(&self, access_key: &str) -> Result<Option<AccessKey>, KvError> {
-        let found = self.router().credential(access_key).await?;
-        Ok(found.map(|credential| AccessKey {
-            secret_key: credential.secret,
-            tenant: TenantId(credential.tenant),
-            is_root: credential.root,
-            settings: credential.settings,
-        }))
-    }
-
     // ---- cluster-wide secrets ----
 
     /// The cluster-wide secret with this name, from a linearizable read.
@@ -361,13 +340,11 @@ impl Kv {
     }
 
     /// The tenants that have rate limits.
-    #[doc(hidden)]
     pub fn tenant_rates(&self) -> BoxFuture<'_, Result<BTreeMap<TenantId, TenantRates>, KvError>> {
         Box::pin(self.router().tenant_rates())
     }
 
     /// Replaces the tenant's rate limits.
-    #[doc(hidden)]
     pub fn set_tenant_rates(
         &self,
         tenant: TenantId,
@@ -377,7 +354,6 @@ impl Kv {
     }
 
     /// Atomically derives the tenant's rate limits from its current ones, and returns them.
-    #[doc(hidden)]
     pub fn change_tenant_rates<'a>(
         &'a self,
         tenant: TenantId,
@@ -388,13 +364,11 @@ impl Kv {
 
     /// Whether this is a rehearsal with a copy of a store. Nothing may then be deleted because of its
     /// age, or sent to the systems that the original uses.
-    #[doc(hidden)]
     pub fn is_trial(&self) -> bool {
         self.router().is_trial
     }
 
     /// The longest recent round trip to another node.
-    #[doc(hidden)]
     pub fn longest_round_trip(&self) -> Duration {
         let directory = self.router().directory().ok();
         let peers = directory.iter().filter_map(|group| group.peers.as_ref());
@@ -433,13 +407,11 @@ impl Kv {
     }
 
     /// Like `shared_row`, for the record of backups.
-    #[doc(hidden)]
     pub fn backup_record(&self) -> BoxFuture<'_, Result<Option<SharedRow>, KvError>> {
         Box::pin(async move { self.router().shared_row(tables::BACKUPS, b"record").await })
     }
 
     /// Like `put_shared_row`, for the record of backups.
-    #[doc(hidden)]
     pub async fn put_backup_record(&self, revision: u64, value: Bytes) -> Result<bool, KvError> {
         self.router()
             .put_shared_row(tables::BACKUPS, "record".into(), revision, Some(value))
@@ -447,13 +419,11 @@ impl Kv {
     }
 
     /// Like `shared_row`, for the record of standbys.
-    #[doc(hidden)]
     pub fn standby_record(&self) -> BoxFuture<'_, Result<Option<SharedRow>, KvError>> {
         Box::pin(async move { self.router().shared_row(tables::BACKUPS, b"standbys").await })
     }
 
     /// Like `put_shared_row`, for the record of standbys.
-    #[doc(hidden)]
     pub async fn put_standby_record(&self, revision: u64, value: Bytes) -> Result<bool, KvError> {
         self.router()
             .put_shared_row(tables::BACKUPS, "standbys".into(), revision, Some(value))
@@ -466,7 +436,6 @@ impl Kv {
     }
 
     /// The IDs of the stores from which this one was restored or promoted, directly or not.
-    #[doc(hidden)]
     pub async fn ancestor_ids(&self) -> Result<Vec<String>, KvError> {
         self.router().ancestor_ids().await
     }
@@ -480,7 +449,6 @@ impl Kv {
 
     /// The applied index of group 0, if heartbeats show that the group is idle. While this stays the same, a
     /// poll can skip its read, which would cost messages. A change may go unnoticed for about a second.
-    #[doc(hidden)]
     pub fn idle_directory(&self) -> Option<u64> {
         self.router().idle_directory()
     }

@@ -9,7 +9,6 @@ use minikv_base::types::{
 };
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::Done;
-use minikv_state::cluster_version::{REPLACES_TAGS, REVISIONS};
 use minikv_state::command::Evidence;
 use minikv_state::entry::{self, Body};
 use minikv_state::lock;
@@ -63,14 +62,6 @@ impl Kv {
                 self.check_before_write(bucket, &key, conditions).await?,
                 conditions
             );
-            let ready = match self.prepare_for(&to_check).await {
-                Ok(()) => self.may_have_ttl(&new).await,
-                not_ready => not_ready,
-            };
-            if let Err(error) = ready {
-                Box::pin(self.abandon(content)).await;
-                return Err(error);
-            }
             let conditions = entry::conditions(&to_check);
             let version = entry::new_version(&new);
             let mut claim = ContentClaim::new(self, content)?;
@@ -90,16 +81,6 @@ impl Kv {
                 other => Err(unexpected(&other)),
             }
         })
-    }
-
-    /// Rejects a revision condition or a preserved version unless every node supports it.
-    pub(super) async fn prepare_for(&self, conditions: &Conditions) -> Result<(), KvError> {
-        match conditions.if_match_revision {
-            _ if self.preserved.is_some() => self.require_preserving().await,
-            None => Ok(()),
-            // Boxed, because it is rare and would make every write's future larger.
-            Some(_) => Box::pin(self.router().require_version(REVISIONS)).await,
-        }
     }
 
     /// Finds a version, which can be a delete marker (the gateway then responds with 404 or 405).
@@ -155,7 +136,6 @@ impl Kv {
         conditions: Conditions,
         bypass_governance: bool,
     ) -> Result<Deleted, KvError> {
-        self.prepare_for(&conditions).await?;
         let conditions = entry::conditions(&conditions);
         let mut plan = CommandPlan::new(self, bucket, &key)?;
         let version = match &which {
@@ -198,8 +178,7 @@ impl Kv {
     }
 
     /// Like `set_tags`, for callers that change only some tags. `Refused(PreconditionFailed)`: the
-    /// tags no longer match those in `version`, and nothing was changed. Requires
-    /// `can_replace_tags`.
+    /// tags no longer match those in `version`, and nothing was changed.
     pub async fn replace_tags(
         &self,
         bucket: &Bucket,
@@ -209,12 +188,6 @@ impl Kv {
         let (key, which) = (version.key.clone(), VersionSelector::Id(version.id));
         let old = Some(version.new.tags.clone());
         self.change_tags(bucket, key, which, tags, old).await
-    }
-
-    /// Whether every node in the cluster supports `replace_tags`. A single node raises its version
-    /// here.
-    pub async fn can_replace_tags(&self) -> bool {
-        self.router().raise_version_if_alone(REPLACES_TAGS).await
     }
 
     async fn change_tags(
@@ -311,7 +284,6 @@ impl Kv {
             return Ok(None);
         }
         let seq = source.id.open(from.vshard).ok_or(Refusal::NoSuchVersion)?;
-        self.may_have_ttl(&new).await?;
         let conditions = entry::conditions(&conditions);
         let version = entry::new_version(&new);
         loop {

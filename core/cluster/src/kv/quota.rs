@@ -30,7 +30,6 @@ impl Kv {
 
     /// Like `set_limit`, with a limit that is atomically derived from the current one. `change` must
     /// be idempotent.
-    #[doc(hidden)]
     pub async fn change_limit(
         &self,
         account: AccountId,
@@ -94,7 +93,6 @@ impl Kv {
     }
 
     /// The usage and the limit of each account.
-    #[doc(hidden)]
     pub fn quotas<'a>(
         &'a self,
         accounts: &'a [AccountId],

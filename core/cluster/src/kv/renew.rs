@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_base::ids::BucketId;
-use minikv_base::types::{Bucket, Conditions, KvError, NewVersion, Revision, Written};
+use minikv_base::types::{Bucket, Conditions, KvError, Revision, Written};
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::Done;
-use minikv_state::cluster_version::TIMERS;
 use minikv_state::entry::{self, Body};
 use minikv_state::read::{self, VersionTimer};
 use minikv_state::ttl::{LONGEST_COUNTED_MS, ttl_to_wire};
@@ -36,7 +35,6 @@ impl Kv {
         conditions: Conditions,
         ttl: Option<Duration>,
     ) -> Result<Written, KvError> {
-        self.router().require_version(TIMERS).await?;
         let conditions = entry::conditions(&conditions);
         let mut plan = CommandPlan::new(self, bucket, &key)?;
         // Allowed on a full disk: a client must not lose a lock because another client filled the
@@ -58,7 +56,6 @@ impl Kv {
     /// The time until this revision expires. `None` if it never does.
     ///
     /// A new leader restarts short TTLs. Only that node knows when, so the others report less.
-    #[doc(hidden)]
     pub async fn remaining_ttl(
         &self,
         bucket: &Bucket,
@@ -84,7 +81,6 @@ impl Kv {
 
     /// Whether this revision's TTL was set or renewed at `time_ms` or later. True if the revision is
     /// no longer the newest, because its timer is then unknown.
-    #[doc(hidden)]
     pub async fn has_ttl_since(
         &self,
         bucket: BucketId,
@@ -99,14 +95,5 @@ impl Kv {
             VersionTimer::NotStarted { .. } | VersionTimer::Ended => true,
             VersionTimer::Permanent => false,
         })
-    }
-
-    /// Rejects a TTL unless every node in the cluster supports TTLs.
-    pub(super) async fn may_have_ttl(&self, new: &NewVersion) -> Result<(), KvError> {
-        match new.ttl {
-            None => Ok(()),
-            // Boxed, because it is rare and would make every write's future larger.
-            Some(_) => Box::pin(self.router().require_version(TIMERS)).await,
-        }
     }
 }

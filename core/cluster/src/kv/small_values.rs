@@ -15,7 +15,6 @@ use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::content::Content;
 use minikv_base::types::{Bucket, Conditions, KvError, NewContent, NewVersion, Version, Written};
 use minikv_proto::entry as wire;
-use minikv_state::cluster_version::KEY_INDEX;
 use minikv_state::entry::crc64;
 use minikv_storage::log::{LogItem, WriteKind};
 
@@ -39,7 +38,6 @@ type Piece = (usize, u32, u32, u64);
 
 impl Kv {
     /// The longest value that shares an entry with others.
-    #[doc(hidden)]
     pub fn small_value_limit(&self) -> usize {
         MAX_SHARED_VALUE_BYTES.min(self.inner.inline_bytes)
     }
@@ -80,7 +78,6 @@ impl Kv {
 
     /// Commits the puts with one entry per group, unless they exceed its limits. Their keys must
     /// differ.
-    #[doc(hidden)]
     pub async fn put_small(
         &self,
         bucket: &Bucket,
@@ -97,7 +94,7 @@ impl Kv {
         }
         // Apply is fastest if the keys of a shard are adjacent.
         routed.sort_by_key(|(_, route)| (route.group.id, route.vshard));
-        let (origin, is_long) = (self.origin(), self.cluster_version() >= KEY_INDEX);
+        let origin = self.origin();
         let mut entries: Vec<(Arc<Group>, SharedEntry, Vec<usize>)> = Vec::new();
         for (at, route) in routed {
             let SmallPut { key, new, value } = &puts[at];
@@ -106,7 +103,7 @@ impl Kv {
                 ..route.target(bucket, key)
             };
             let fits = |(group, entry, _): &(Arc<Group>, SharedEntry, _)| {
-                group.id == route.group.id && entry.has_room(value, is_long)
+                group.id == route.group.id && entry.has_room(value, true)
             };
             if !entries.last().is_some_and(fits) {
                 entries.push((route.group, SharedEntry::default(), Vec::new()));
@@ -132,7 +129,6 @@ impl Kv {
 
     /// The verified contents of small inline versions. Values that were written together are read
     /// together. `None` unless all of them are available this way.
-    #[doc(hidden)]
     pub async fn read_small(&self, versions: &[&Version]) -> Option<Vec<Bytes>> {
         let mut payloads: BTreeMap<PayloadId, Vec<Piece>> = BTreeMap::new();
         for (at, version) in versions.iter().enumerate() {

@@ -42,7 +42,6 @@ impl SnapshotView {
 
 impl Kv {
     /// Without a name, the snapshot is named after the current time.
-    #[doc(hidden)]
     pub fn create_snapshot<'a>(
         &'a self,
         bucket: BucketId,
@@ -54,7 +53,6 @@ impl Kv {
         )
     }
 
-    #[doc(hidden)]
     pub fn bucket_snapshots(
         &self,
         bucket: BucketId,
@@ -63,7 +61,6 @@ impl Kv {
     }
 
     /// Its versions lose their protection at once, or in an offline group at its next sweep.
-    #[doc(hidden)]
     pub fn delete_snapshot<'a>(
         &'a self,
         bucket: BucketId,
@@ -73,7 +70,6 @@ impl Kv {
     }
 
     /// `None` removes the schedule, and keeps its snapshots.
-    #[doc(hidden)]
     pub fn set_snapshot_schedule(
         &self,
         bucket: BucketId,
@@ -82,7 +78,6 @@ impl Kv {
         Box::pin(self.router().set_snapshot_schedule(bucket, schedule))
     }
 
-    #[doc(hidden)]
     pub fn open_snapshot<'a>(
         &'a self,
         bucket: BucketId,
@@ -101,7 +96,6 @@ impl Kv {
     }
 
     /// Succeeds if the snapshot has protected its versions ever since it was opened.
-    #[doc(hidden)]
     pub fn confirm_snapshot<'a>(
         &'a self,
         view: &'a SnapshotView,
@@ -110,7 +104,6 @@ impl Kv {
     }
 
     /// The name of a snapshot that protects this version.
-    #[doc(hidden)]
     pub fn snapshot_showing<'a>(
         &'a self,
         bucket: BucketId,

@@ -13,7 +13,6 @@ use minikv_base::types::{
 use minikv_proto::append::take_lease;
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::Done;
-use minikv_state::cluster_version::SPARE_STAGES;
 use minikv_state::entry::{self, Body};
 use minikv_state::read::{self, StoredPack};
 use minikv_storage::engine::unreadable;
@@ -118,7 +117,6 @@ impl Kv {
         declared: Option<u64>,
         conditions: &Conditions,
     ) -> Result<StageWriter, KvError> {
-        self.prepare_for(conditions).await?;
         let request = StageRequest::for_object(key, declared, conditions);
         self.stage(bucket, request).await
     }
@@ -132,7 +130,6 @@ impl Kv {
         declared: Option<u64>,
         conditions: &Conditions,
     ) -> Result<StageWriter, KvError> {
-        self.prepare_for(conditions).await?;
         let request = StageRequest::for_object(key, declared, conditions);
         self.stage(bucket, request.direct()).await
     }
@@ -218,7 +215,6 @@ impl Kv {
     }
 
     /// For simulations, which have few uploads: opens stages ahead for this long, as a busy node does.
-    #[doc(hidden)]
     pub fn expect_uploads(&self, time: Duration) {
         self.router().spare_stages.expect_uploads(time);
     }
@@ -227,7 +223,7 @@ impl Kv {
     /// its body is sent. Stale rows do no harm here, because the claim checks the quota again.
     fn take_spare_stage(&self, plan: &CommandPlan<'_>) -> Result<Option<StageId>, KvError> {
         let (router, group) = (self.router(), &plan.route.group);
-        if self.cluster_version() < SPARE_STAGES || !spare_stages::is_usable(group) {
+        if !spare_stages::is_usable(group) {
             return Ok(None);
         }
         let view = group.replica.view();
@@ -408,7 +404,6 @@ impl StageWriter {
 
     /// If the body is throttled and other uploads need its stripe buffer, returns the work of moving it
     /// to the log.
-    #[doc(hidden)]
     pub fn yield_buffer(&mut self) -> Option<BoxFuture<'_, Result<(), KvError>>> {
         if !self.stager.holds_scarce_memory() || !self.kv.is_throttled() {
             return None;

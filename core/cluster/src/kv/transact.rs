@@ -116,9 +116,6 @@ impl Write {
 impl Planner<'_> {
     async fn run(&self) -> Result<Vec<Option<Written>>, KvError> {
         self.check_inline()?;
-        for (new, _) in self.writes.iter().filter_map(|write| write.put.as_ref()) {
-            self.kv.may_have_ttl(new).await?;
-        }
         let by_group = self.by_group()?;
         let groups = by_group.writes.keys().chain(by_group.checks.keys());
         let groups: Vec<GroupId> = groups.copied().collect();

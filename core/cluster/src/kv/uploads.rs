@@ -162,8 +162,6 @@ impl Kv {
         new: NewVersion,
         conditions: Conditions,
     ) -> Result<Completed, KvError> {
-        self.may_have_ttl(&new).await?;
-        self.prepare_for(&conditions).await?;
         let name = name(upload)?;
         let ranges = ranges(parts);
         let conditions = entry::conditions(&conditions);

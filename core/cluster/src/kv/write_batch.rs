@@ -56,11 +56,9 @@ impl WriteBatch {
         if let NewContent::Inline(value) = &content
             && value.len() <= kv.small_value_limit()
             && conditions == Conditions::default()
+            && let Some(result) = written(self.share(kv, bucket, &key, Some((&new, value))).await)
         {
-            kv.may_have_ttl(&new).await?;
-            if let Some(result) = written(self.share(kv, bucket, &key, Some((&new, value))).await) {
-                return result;
-            }
+            return result;
         }
         let _permit = self.separate.acquire().await;
         kv.put_alone(bucket, key, new, content, conditions).await

@@ -103,7 +103,7 @@ fn may_lead(group: &Group) -> bool {
 }
 
 /// The groups that this node leads, and whether it may lead more.
-pub fn led(groups: &Registry, cluster_cache: &ClusterCache) -> peer::LeadingAre {
+pub fn led(groups: &Registry, cluster_cache: &ClusterCache) -> peer::LeadingResponse {
     let led = groups.all().filter(|group| group.leads());
     let led = led.filter_map(|group| {
         let raft = group.raft()?;
@@ -119,7 +119,7 @@ pub fn led(groups: &Registry, cluster_cache: &ClusterCache) -> peer::LeadingAre 
         })
     });
     let clock_is_correct = cluster_cache.clock_error(clock::wall_ms()).is_none();
-    peer::LeadingAre {
+    peer::LeadingResponse {
         groups: led.collect(),
         may_lead: clock_is_correct
             && !groups.is_stopping()

@@ -27,7 +27,7 @@ pub enum Speed {
     Slow,
 }
 
-/// The reports of the nodes that respond. That of an older build is empty.
+/// The reports of the nodes that respond.
 #[derive(Default)]
 pub struct CommitLatencies(pub BTreeMap<u64, Latencies>);
 

@@ -14,7 +14,7 @@ use futures::future::{Either, join_all};
 use minikv_base::env::task::race;
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 
 use crate::group::registry::Registry;
 use crate::raft::handle::RaftHandle;
@@ -96,7 +96,7 @@ async fn send_to(
         vote: Some(group.leader.vote),
         last: Some(group.leader.last),
     });
-    let heartbeat = ask::What::Heartbeat(peer::Heartbeat {
+    let heartbeat = peer_request::What::Heartbeat(peer::Heartbeat {
         groups: idle.collect(),
     });
     let timeout = RESPONSE_TIMEOUT + peers.round_trip(node).unwrap_or_default();

@@ -31,7 +31,6 @@ use minikv_base::types::{KvError, Refusal};
 use minikv_proto::entry::{self as wire, expire::What};
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::bucket_snapshots::cuts::{self, VersionAt};
-use minikv_state::cluster_version::EXPIRE_BATCHES;
 use minikv_state::entry::{Body, crc64};
 use minikv_state::group_time::{UntrustedPeriods, is_noncurrent};
 use minikv_state::keys::{self, KeyRange, UploadName};
@@ -156,7 +155,6 @@ struct Walk<'a> {
     bucket: &'a BucketWithRules,
     now_ms: u64,
     /// Whether the cluster version allows `ExpireBatch`.
-    may_batch: bool,
     pace: &'a mut Pace,
 }
 
@@ -280,8 +278,6 @@ impl Walker {
                 group,
                 bucket,
                 now_ms,
-                // `may_write` would raise the version of a single node, which prevents a rollback.
-                may_batch: router.cluster_cache.version() >= EXPIRE_BATCHES,
                 pace,
             };
             match self.walk(walk, &owned, scope).await {
@@ -509,7 +505,7 @@ impl Walker {
         due: &[wire::Expire],
     ) -> Result<Vec<wire::Expire>, KvError> {
         let (items, rest): (Vec<_>, Vec<_>) = due.iter().cloned().partition(fits_batch);
-        if !walk.may_batch || items.len() < 2 {
+        if items.len() < 2 {
             return Ok(due.to_vec());
         }
         walk.pace

@@ -19,7 +19,7 @@ use minikv_base::ids::{GroupId, NodeId, StageId};
 use minikv_base::jobs::{JobError, Jobs};
 use minikv_base::types::KvError;
 use minikv_proto::entry as wire;
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_proto::row::{self, MemberRole};
 use minikv_state::apply_result::ApplyResult;
 use minikv_state::entry::Body;
@@ -319,7 +319,10 @@ impl Driver<'_> {
                 within(self.raft.add_learner(node)).await?;
             }
             MembershipStep::Confirm(node) => {
-                let answer = match self.ask(node, ask::What::Confirm(peer::Confirm {})).await {
+                let answer = match self
+                    .ask(node, peer_request::What::Confirm(peer::Confirm {}))
+                    .await
+                {
                     Ok(answer) => answer,
                     Err(error) => {
                         // The node may have crashed before recording that it hosts the group, or
@@ -409,11 +412,11 @@ impl Driver<'_> {
             term: self.term,
             voters: observed.voters.iter().flatten().copied().collect(),
         };
-        self.ask(node, ask::What::Host(host)).await?;
+        self.ask(node, peer_request::What::Host(host)).await?;
         Ok(())
     }
 
-    async fn ask(&self, node: u64, what: ask::What) -> Result<reply::What, PeerError> {
+    async fn ask(&self, node: u64, what: peer_request::What) -> Result<reply::What, PeerError> {
         let (node, group) = (NodeId(node), self.group.id);
         let asked = self.peers.ask(node, group, what, LEARNER_ANSWER_TIMEOUT);
         asked.await

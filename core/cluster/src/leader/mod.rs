@@ -5,8 +5,7 @@
 //! | `sweep` | abandons idle stages and uploads, releases unreferenced chunks, finishes orphaned transactions |
 //! | `lifecycle` | expires objects by the lifecycle rules of their buckets |
 //! | `bucket_snapshots` | runs snapshot schedules, and removes the cuts of deleted snapshots |
-//! | `group_time` | records that time is trusted again, and enables corrections of stored times |
-//! | `key_index` | builds the key index of a group that predates it |
+//! | `group_time` | records that time is trusted again |
 //! | `timers` | removes keys whose TTL has expired |
 //! | `membership`, `membership_driver` | moves the group's replicas to their assigned nodes |
 //! | `heartbeat` | one heartbeat per node for all idle groups |
@@ -24,7 +23,6 @@ pub mod bucket_snapshots;
 pub mod commit_latency;
 pub mod group_time;
 pub mod heartbeat;
-pub mod key_index;
 pub mod leadership_transfer;
 pub mod lifecycle;
 pub(crate) mod membership;

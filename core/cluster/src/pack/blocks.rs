@@ -117,7 +117,6 @@ pub(super) fn payload_of(pack: &StoredPack, slot: usize, mut blocks: Buffer) -> 
 
 impl Drives {
     /// Whether this node has reason to expect that a read of the slot's file fails. Does no I/O.
-    #[doc(hidden)]
     pub fn is_likely_unreadable(&self, pack: &StoredPack, slot: usize) -> bool {
         pack.file(slot).is_none_or(|(drive, _)| {
             let is_ours = self.map().node_of(drive) == self.link.get().map(|link| link.node);
@@ -201,7 +200,6 @@ impl Drives {
     }
 
     /// Reads a slot's own file, and gives up when `read_blocks` would begin to decode it.
-    #[doc(hidden)]
     pub async fn read_unless_slow(
         &self,
         pack: &StoredPack,
@@ -252,7 +250,6 @@ impl Drives {
     }
 
     /// Computes blocks of a slot from the same blocks of the k slots in `present`.
-    #[doc(hidden)]
     pub fn decode_blocks(
         &self,
         pack: &StoredPack,

@@ -18,7 +18,6 @@ use minikv_base::ids::{DriveId, GroupId, PackId, VShard};
 use minikv_base::types::KvError;
 use minikv_proto::append::{ChoosePack, Offer, TakeLease, command, take_lease};
 use minikv_proto::control::{request, response};
-use minikv_state::cluster_version::DIRECT_WRITES;
 use minikv_state::entry::Body;
 use minikv_state::read::StoredPack;
 use parking_lot::Mutex;
@@ -120,11 +119,10 @@ impl Drives {
         self.direct.counts.lock().fallbacks += 1;
     }
 
-    /// Longer runs may go straight to the drives. `None` if no run may. This never raises a single
-    /// node's version, because that would end its rollback window.
+    /// Longer runs may go straight to the drives. `None` if no run may.
     pub(crate) fn direct_threshold(&self) -> Option<u64> {
         let (_, threshold) = self.direct.service.get()?;
-        (self.exist() && self.cluster_cache.version() >= DIRECT_WRITES).then_some(*threshold)
+        self.exist().then_some(*threshold)
     }
 
     /// `None` if the wait is too long.

@@ -74,6 +74,11 @@ impl Drives {
         &self,
         is_recent: impl Fn(&Load) -> bool,
     ) -> Result<Arc<DriveMap>, KvError> {
+        // A stopped node may have no replica of group 0. Its drives are then known by their labels.
+        let is_stopped = self.link.get().is_some_and(|link| link.uses_any_drive);
+        if is_stopped && self.groups.find(GroupId::DIRECTORY).is_none() {
+            return Ok(self.map());
+        }
         let mut last = self.map.last_load.lock().await;
         if last.as_ref().is_some_and(is_recent) {
             return Ok(self.map());

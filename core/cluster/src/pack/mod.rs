@@ -84,7 +84,6 @@ pub struct Drives {
     pub space: SpaceGate,
     /// The recovered groups whose rows have not been compared with the drives yet. Data that seems
     /// lost may be in a newer pack.
-    #[doc(hidden)]
     pub reattaching: RwLock<BTreeSet<GroupId>>,
     /// Reads that were decoded from parity since the process started.
     pub degraded_reads: AtomicU64,
@@ -133,7 +132,6 @@ impl Drives {
     }
 
     /// The drives that `local` finds.
-    #[doc(hidden)]
     pub fn local_ids(&self) -> Vec<DriveId> {
         let mut ids: Vec<_> = self
             .local
@@ -146,7 +144,6 @@ impl Drives {
     }
 
     /// This node's drives that are online.
-    #[doc(hidden)]
     pub fn online(&self) -> Vec<Arc<Drive>> {
         let mut drives = self.local.read().clone();
         drives.retain(|drive| drive.online_id().is_some());

@@ -17,8 +17,8 @@ use minikv_base::ids::{DriveId, GroupId, NodeId, StageId, VShard};
 use minikv_base::types::content::vshard_of;
 use minikv_proto::append::{FileLength, Piece};
 use minikv_proto::control::{request, response};
-use minikv_proto::drive::{self as wire, ask::What};
-use minikv_proto::peer::{ask, reply};
+use minikv_proto::drive::{self as wire, drive_request::What};
+use minikv_proto::peer::{peer_request, reply};
 use minikv_state::entry::crc64;
 use minikv_state::read::StoredPack;
 use minikv_storage::drive::{
@@ -164,7 +164,7 @@ impl Drives {
         attempts: u32,
     ) -> Result<wire::Answer, FragmentError> {
         let peers = self.peers_for(node)?;
-        let request = ask::What::Drive(wire::Ask { what: Some(what) });
+        let request = peer_request::What::Drive(wire::DriveRequest { what: Some(what) });
         let send = || peers.ask(node, GroupId::DIRECTORY, request.clone(), timeout);
         let reply::What::Drive(mut answer) = repeat(attempts, timeout, send).await? else {
             return Err(unexpected(node).into());
@@ -336,7 +336,6 @@ impl Drives {
     }
 
     /// The length of a file, or `None` if the drive does not have it.
-    #[doc(hidden)]
     pub async fn file_len(
         &self,
         (drive, name): (DriveId, FragmentName),
@@ -359,7 +358,6 @@ impl Drives {
     }
 
     /// Whether a file that is appended to has an intact block at this offset.
-    #[doc(hidden)]
     pub async fn has_block_at(
         &self,
         (drive, name): (DriveId, FragmentName),
@@ -383,7 +381,6 @@ impl Drives {
     }
 
     /// Serves another node's `file_len`.
-    #[doc(hidden)]
     pub async fn serve_length(&self, file: wire::FragmentFile) -> Result<FileLength, DriveError> {
         let (drive, name) = self.local_file(Some(file)).await?;
         let len = drive.file_len(name).await?;

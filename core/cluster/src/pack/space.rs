@@ -33,18 +33,16 @@ pub struct SpaceGate {
 
 impl SpaceGate {
     /// Whether uploads should wait. The margin lets frames that are in flight be accepted.
-    pub fn is_tight(space: &LogSpace) -> bool {
+    pub(crate) fn is_tight(space: &LogSpace) -> bool {
         !space.above_soft_mark() || space.free < space.soft_mark + space.soft_mark / 2
     }
 
     /// Sets the space that uploads leave for the next pack, if drives share the file system.
-    #[doc(hidden)]
     pub fn set_packing_space(&self, bytes: u64) {
         self.packing_space.store(bytes, Ordering::Relaxed);
     }
 
     /// Like `is_tight`, without the space for the next pack.
-    #[doc(hidden)]
     pub fn holds_back(&self, space: &LogSpace) -> bool {
         let packing_space = self.packing_space.load(Ordering::Relaxed);
         let free = space.free.saturating_sub(packing_space);
@@ -61,13 +59,11 @@ impl SpaceGate {
         self.is_freeing.load(Ordering::Relaxed) || self.is_reclaiming()
     }
 
-    #[doc(hidden)]
     pub fn set_reclaiming(&self, is_reclaiming: bool) {
         self.is_reclaiming.store(is_reclaiming, Ordering::Relaxed);
     }
 
     /// Whether uploads have found the drives full, and the space of deleted objects is returning to them.
-    #[doc(hidden)]
     pub fn is_reclaiming(&self) -> bool {
         self.is_reclaiming.load(Ordering::Relaxed)
     }

@@ -15,6 +15,7 @@ use futures::future::{BoxFuture, Either};
 use minikv_base::env::clock::{self, Elapsed, Instant};
 use minikv_base::env::task::race;
 use minikv_base::env::transit;
+use minikv_base::erased::Erased;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::KvError;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -70,7 +71,7 @@ impl RaftMembers {
 /// A running member of a group.
 #[derive(Clone)]
 pub struct RaftHandle {
-    raft: openraft::Raft<Types, StateMachine>,
+    raft: Erased<openraft::Raft<Types, StateMachine>>,
     /// `None`: this node is the whole cluster.
     pub(super) among: Option<Arc<ReplicatedGroupState>>,
 }
@@ -176,7 +177,10 @@ impl RaftHandle {
         let started = openraft::Raft::new(node.0, Arc::new(config), network, log, state);
         let raft = paced(slowdown, started).await?;
         acknowledgements.watch(raft.metrics());
-        Ok(RaftHandle { raft, among })
+        Ok(RaftHandle {
+            raft: Erased::new(raft),
+            among,
+        })
     }
 
     /// Whether a leader has found that this member lacks entries that it acknowledged. It then neither votes nor campaigns.

@@ -1,6 +1,6 @@
 //! Handles openraft's messages from other members.
 
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use openraft::raft::{AppendEntriesRequest, AppendError};
 
 use super::RaftError;
@@ -17,13 +17,16 @@ use crate::replica::snapshot_receiver::ReceivedSnapshot;
 impl RaftHandle {
     /// Handles an openraft message from another member. Returns `None` for any other kind of
     /// message.
-    pub async fn answer_peer(&self, what: ask::What) -> Option<Result<reply::What, RaftError>> {
+    pub async fn answer_peer(
+        &self,
+        what: peer_request::What,
+    ) -> Option<Result<reply::What, RaftError>> {
         match what {
             _ if self.has_lost_entries() => Some(Err(RaftError::LostEntries)),
-            ask::What::Append(append) => Some(self.append(append).await),
-            ask::What::Vote(vote) => Some(self.vote(vote).await),
-            ask::What::PreVote(vote) => Some(self.pre_vote(vote).await),
-            ask::What::Transfer(transfer) => Some(self.transfer(transfer).await),
+            peer_request::What::Append(append) => Some(self.append(append).await),
+            peer_request::What::Vote(vote) => Some(self.vote(vote).await),
+            peer_request::What::PreVote(vote) => Some(self.pre_vote(vote).await),
+            peer_request::What::Transfer(transfer) => Some(self.transfer(transfer).await),
             _ => None,
         }
     }

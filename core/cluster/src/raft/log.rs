@@ -294,7 +294,7 @@ impl RaftLogStorage<Types> for RaftLog {
         // These entries were never applied, so their payloads have locations only if recovery added
         // them.
         for payload in dropped {
-            let removed = self.store.places.remove(&LogItem::Payload(payload));
+            let removed = self.store.locations.remove(&LogItem::Payload(payload));
             removed.map_err(io::Error::other)?;
         }
         Ok(())

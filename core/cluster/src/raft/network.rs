@@ -20,7 +20,7 @@ use futures::stream::{BoxStream, Stream};
 use minikv_base::env::task::race;
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_proto::peer::{ask, reply};
+use minikv_proto::peer::{peer_request, reply};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::impls::BasicNode;
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
@@ -96,7 +96,7 @@ fn unreachable(error: PeerError) -> RPCError<Types> {
 impl Connection {
     async fn ask<T>(
         &self,
-        what: ask::What,
+        what: peer_request::What,
         timeout: Duration,
         decode: impl FnOnce(reply::What) -> io::Result<T>,
     ) -> Result<T, RPCError<Types>> {

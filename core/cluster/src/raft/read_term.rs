@@ -34,7 +34,7 @@ fn voters_out(sets: &[BTreeSet<u64>]) -> Vec<peer::Voters> {
 
 impl RaftHandle {
     /// `None` if this member neither leads nor follows a leader.
-    pub async fn read_term(&self, group: GroupId) -> Option<peer::GroupTerm> {
+    pub(crate) async fn read_term(&self, group: GroupId) -> Option<peer::GroupTerm> {
         let (vote, last) = self.among.as_ref()?.log.vote_and_last()?;
         if !vote.committed || self.has_lost_entries() {
             return None;

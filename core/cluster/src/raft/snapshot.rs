@@ -79,7 +79,6 @@ impl Connection {
                 .await
             {
                 Ok(_) => return Ok(()),
-                Err(error) if error.is_unsupported() => return Ok(()),
                 Err(error) if began.elapsed() > MEMBER_TIMEOUT => return Err(error),
                 Err(_) => clock::sleep(2 * RETRY_DELAY).await,
             }

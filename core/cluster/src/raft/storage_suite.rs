@@ -13,7 +13,7 @@ use minikv_storage::engine::budget::OverlayBudget;
 use minikv_storage::engine::location_index::LocationIndex;
 use minikv_storage::engine::merge::Merger;
 use minikv_storage::engine::native::Native;
-use minikv_storage::engine::run_store::{IfMissing, StoreOptions};
+use minikv_storage::engine::sstable_store::{IfMissing, StoreOptions};
 use minikv_storage::log::{Log, LogOptions};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -43,7 +43,7 @@ async fn replica() -> Arc<Replica> {
         if_missing: IfMissing::Create,
         cache: cache.clone(),
     };
-    let places = LocationIndex::open(options("places"), budget.clone(), merger.clone())
+    let locations = LocationIndex::open(options("places"), budget.clone(), merger.clone())
         .await
         .unwrap();
     let log_options = LogOptions {
@@ -51,7 +51,7 @@ async fn replica() -> Arc<Replica> {
         overlay_budget: 1 << 20,
         ..LogOptions::default()
     };
-    let complete = places.complete();
+    let complete = locations.complete();
     let mut seen = |_| {};
     let opened = Log::open(
         &env,
@@ -61,7 +61,7 @@ async fn replica() -> Arc<Replica> {
         &mut seen,
     );
     let (log, _) = opened.await.unwrap();
-    let store = Arc::new(LocalStore::new(log, places));
+    let store = Arc::new(LocalStore::new(log, locations));
     let native = Native::open(options("g1"), budget, merger).await.unwrap();
     let engine: Arc<dyn Engine> = Arc::new(native);
     let limits = CheckpointLimits {

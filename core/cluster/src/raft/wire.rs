@@ -5,7 +5,7 @@
 
 use std::io;
 
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_storage::log::{LogEntry, LogId};
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
@@ -85,8 +85,8 @@ fn entry_in(entry: peer::LogEntry) -> io::Result<RaftEntry> {
 pub(crate) fn append_out(
     request: AppendEntriesRequest<Types>,
     latency: LeaderLatency,
-) -> ask::What {
-    ask::What::Append(peer::Append {
+) -> peer_request::What {
+    peer_request::What::Append(peer::Append {
         fsync_ms: latency.fsync_ms,
         round_trip_ms: latency.round_trip_ms,
         vote: Some(vote_out(&request.vote)),
@@ -102,8 +102,8 @@ pub(super) fn reminder_out(
     vote: &RaftVote,
     acknowledged: &RaftLogId,
     latency: LeaderLatency,
-) -> ask::What {
-    ask::What::Append(peer::Append {
+) -> peer_request::What {
+    peer_request::What::Append(peer::Append {
         fsync_ms: latency.fsync_ms,
         round_trip_ms: latency.round_trip_ms,
         vote: Some(vote_out(vote)),
@@ -171,15 +171,15 @@ pub(super) fn appended_in(
 
 // ---- votes ----
 
-pub(crate) fn vote_request_out(request: VoteRequest<Types>, pre: bool) -> ask::What {
+pub(crate) fn vote_request_out(request: VoteRequest<Types>, pre: bool) -> peer_request::What {
     let vote = peer::Vote {
         vote: Some(vote_out(&request.vote)),
         last: request.last_log_id.as_ref().map(id_out),
         transfer: request.leadership_transfer_from.is_some(),
     };
     match pre {
-        true => ask::What::PreVote(vote),
-        false => ask::What::Vote(vote),
+        true => peer_request::What::PreVote(vote),
+        false => peer_request::What::Vote(vote),
     }
 }
 
@@ -218,8 +218,8 @@ pub(crate) fn voted_in(what: reply::What) -> io::Result<VoteResponse<Types>> {
 
 // ---- leadership transfer ----
 
-pub(crate) fn transfer_out(request: &TransferLeaderRequest<Types>) -> ask::What {
-    ask::What::Transfer(peer::Transfer {
+pub(crate) fn transfer_out(request: &TransferLeaderRequest<Types>) -> peer_request::What {
+    peer_request::What::Transfer(peer::Transfer {
         from: Some(vote_out(request.from_leader())),
         to: *request.to_node_id(),
         last: request.last_log_id().map(id_out),
@@ -236,16 +236,17 @@ pub(super) fn transfer_in(transfer: peer::Transfer) -> io::Result<TransferLeader
 
 /// Decodes one of openraft's requests and encodes it again, for the fuzzer. `None` if it is invalid,
 /// or another kind of request.
-#[doc(hidden)]
-pub fn reencode_request(what: ask::What) -> Option<ask::What> {
+pub fn reencode_request(what: peer_request::What) -> Option<peer_request::What> {
     let latency = LeaderLatency {
         fsync_ms: 0,
         round_trip_ms: 0,
     };
     Some(match what {
-        ask::What::Append(append) => append_out(append_in(append).ok()?, latency),
-        ask::What::Vote(vote) => vote_request_out(vote_request_in(vote, None).ok()?, false),
-        ask::What::Transfer(transfer) => transfer_out(&transfer_in(transfer).ok()?),
+        peer_request::What::Append(append) => append_out(append_in(append).ok()?, latency),
+        peer_request::What::Vote(vote) => {
+            vote_request_out(vote_request_in(vote, None).ok()?, false)
+        }
+        peer_request::What::Transfer(transfer) => transfer_out(&transfer_in(transfer).ok()?),
         _ => return None,
     })
 }
@@ -281,7 +282,7 @@ mod tests {
             ],
             leader_commit: None,
         };
-        let ask::What::Append(sent) = append_out(
+        let peer_request::What::Append(sent) = append_out(
             request.clone(),
             LeaderLatency {
                 fsync_ms: 3,

@@ -183,7 +183,7 @@ async fn look_at_run(group: &Group, run: &ChunkRun) -> Result<(), KvError> {
 /// dropped item has no location.
 async fn repair_item(group: &Group, item: LogItem) -> Result<(), WriteFrameError> {
     let store = &group.replica.store;
-    let Some(place) = store.places.get(&item).map_err(unreadable)? else {
+    let Some(location) = store.locations.get(&item).map_err(unreadable)? else {
         let queue = &group.replica.repair_queue;
         if let LogItem::Payload(payload) = item
             && !queue.knows_missing_payload(payload)
@@ -204,7 +204,7 @@ async fn repair_item(group: &Group, item: LogItem) -> Result<(), WriteFrameError
         Err(ReadItemError::Other(error)) => return Err(error.into()),
     }
     check_room(group)?;
-    let bytes = fetch_item(group, item, Some(place)).await?;
+    let bytes = fetch_item(group, item, Some(location)).await?;
     let _permit = match item {
         LogItem::Frame { .. } => {
             let permit = store.log.admit(Stream::Blob, bytes.len()).await;
@@ -212,7 +212,7 @@ async fn repair_item(group: &Group, item: LogItem) -> Result<(), WriteFrameError
         }
         LogItem::Payload(_) => None,
     };
-    store.rewrite(item, place, bytes).await?;
+    store.rewrite(item, location, bytes).await?;
     note_if_repaired(group, item).await
 }
 
@@ -239,13 +239,13 @@ fn check_room(group: &Group) -> Result<(), KvError> {
 async fn fetch_item(
     group: &Group,
     item: LogItem,
-    place: Option<LogLocation>,
+    location: Option<LogLocation>,
 ) -> Result<Bytes, WriteFrameError> {
     let store = &group.replica.store;
-    minikv_base::planted!("repair-writes-back-the-bad-copy" => if let Some(place) = place {
-        return damaged_bytes(group, place).await;
+    minikv_base::planted!("repair-writes-back-the-bad-copy" => if let Some(location) = location {
+        return damaged_bytes(group, location).await;
     });
-    let len = place.map(|place| place.len as usize);
+    let len = location.map(|location| location.len as usize);
     let bytes = match item {
         LogItem::Frame { chunk, frame } => {
             fetch::frame(group, &chunk, frame, len.unwrap_or_default()).await
@@ -253,8 +253,10 @@ async fn fetch_item(
         LogItem::Payload(payload) => fetch::payload(group, payload, len).await,
     };
     let bytes = bytes.map_err(|why| KvError::Unavailable(format!("{item}: {why}")))?;
-    let Some(place) = place else { return Ok(bytes) };
-    let matches = store.log.matches_checksum(place, &item, &bytes).await;
+    let Some(location) = location else {
+        return Ok(bytes);
+    };
+    let matches = store.log.matches_checksum(location, &item, &bytes).await;
     match minikv_base::planted!("repaired-bytes-not-verified", None, matches) {
         Some(false) => {
             let what =
@@ -321,7 +323,7 @@ pub(super) async fn fetch_all(
 
 /// False also after an error, which the fetch then reports.
 fn has_all_locations(group: &Group, run: &ChunkRun) -> bool {
-    items_of(run).all(|item| matches!(group.replica.store.places.get(&item), Ok(Some(_))))
+    items_of(run).all(|item| matches!(group.replica.store.locations.get(&item), Ok(Some(_))))
 }
 
 /// Returns the item if it is still missing, or `None` if it is now present or no longer referenced.
@@ -356,7 +358,7 @@ async fn fetch_payload(
     if watch.is_dropped() {
         return Err(WriteFrameError::Closed);
     }
-    if store.places.get(&item).map_err(unreadable)?.is_some() {
+    if store.locations.get(&item).map_err(unreadable)?.is_some() {
         return Ok(());
     }
     check_room(group)?;
@@ -610,7 +612,7 @@ async fn forget_unnamed(group: &Group, recovered: &UncheckedItems) -> Result<(),
 
 /// For a planted bug: uses the damaged copy as the repaired one.
 #[cfg(feature = "planted")]
-async fn damaged_bytes(group: &Group, place: LogLocation) -> Result<Bytes, WriteFrameError> {
-    let bytes = group.replica.store.log.read_unverified(place).await;
+async fn damaged_bytes(group: &Group, location: LogLocation) -> Result<Bytes, WriteFrameError> {
+    let bytes = group.replica.store.log.read_unverified(location).await;
     bytes.map_err(|error| KvError::Unavailable(error.to_string()).into())
 }

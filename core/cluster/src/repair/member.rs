@@ -47,7 +47,7 @@ use minikv_base::env::task;
 use minikv_base::ids::NodeId;
 use minikv_base::jobs::{JobError, Jobs};
 use minikv_base::types::KvError;
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_state::read;
 use minikv_storage::engine::EngineError;
 use minikv_storage::log::{Ack, LogError, LogItem};
@@ -314,7 +314,7 @@ async fn leader_snapshot(
     // Contact all nodes concurrently: followers say that they do not lead, and an unreachable node
     // causes no delay.
     let asked = others(group).into_iter().map(|node| {
-        let what = ask::What::BringBack(peer::BringBack {});
+        let what = peer_request::What::BringBack(peer::BringBack {});
         let answer = peers.ask(node, group.id, what, CHECKPOINT_TIMEOUT);
         async move { (node, answer.await) }
     });
@@ -407,7 +407,7 @@ async fn install(
                 .truncate_after(id, before, ack)?
                 .into_iter()
                 .map(LogItem::Payload);
-            removed = dropped.try_for_each(|item| replica.store.places.remove(&item).map(drop));
+            removed = dropped.try_for_each(|item| replica.store.locations.remove(&item).map(drop));
             Ok(())
         })
         .await?;

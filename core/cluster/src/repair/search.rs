@@ -227,7 +227,7 @@ fn is_missing(
 ) -> Result<bool, EngineError> {
     let run = match what {
         ReferencedData::Payload(payload) => {
-            return Ok(store.places.get(&LogItem::Payload(*payload))?.is_none());
+            return Ok(store.locations.get(&LogItem::Payload(*payload))?.is_none());
         }
         ReferencedData::Run(run) if read::is_packed(view, run)? => return Ok(false),
         ReferencedData::Run(run) => run,

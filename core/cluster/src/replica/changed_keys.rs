@@ -114,7 +114,6 @@ impl KeyBlocks {
 
 impl Replica {
     /// Records changed keys from now on, until `limit` bytes of them pass without another call.
-    #[doc(hidden)]
     pub fn track_changed_keys(&self, limit: usize) {
         self.changed_keys
             .get_or_init(Default::default)
@@ -123,7 +122,6 @@ impl Replica {
     }
 
     /// The keys that changed after the index `since` and up to `until`, if they are known.
-    #[doc(hidden)]
     pub fn changed_keys(&self, since: u64, until: u64) -> Option<KeyBlocks> {
         self.changed_keys.get()?.lock().between(since, until)
     }

@@ -110,7 +110,7 @@ impl Replica {
     /// Whether this replica should write a checkpoint before it applies more entries. Proposers wait
     /// from twice the budget, but that does not slow down a replay, or a follower.
     pub(crate) fn is_far_over_budget(&self) -> bool {
-        let budget = self.store.places.overlay_budget();
+        let budget = self.store.locations.overlay_budget();
         budget.used() > 3 * budget.limit()
             && self.engine.overlay_bytes() > budget.limit() / 8
             && self.checkpoint_error().is_none()

@@ -399,8 +399,10 @@ impl Replica {
         let mark = snapshot_receiver::mark_of(&received)?;
         // Entries that openraft has truncated must not reappear next to the new rows after a crash.
         self.store.log.sync().await.map_err(io::Error::other)?;
-        let places = &self.store.places;
-        places.change(received.payloads).map_err(io::Error::other)?;
+        let locations = &self.store.locations;
+        locations
+            .change(received.payloads)
+            .map_err(io::Error::other)?;
         self.indexes.suspend();
         let installed = self.engine.install(received.prepared).await;
         installed.map_err(io::Error::other)?;
@@ -426,7 +428,7 @@ impl Replica {
     /// their locations when it finds them in the log. Those entries are never applied here, so
     /// nothing else would drop their payloads.
     fn void_skipped(&self, skipped: RangeInclusive<u64>) -> Result<(), EngineError> {
-        let (log, places) = (&self.store.log, &self.store.places);
+        let (log, locations) = (&self.store.log, &self.store.locations);
         let state = log.log_state(self.id);
         let Some(last) = state.last else {
             return Ok(());
@@ -442,11 +444,11 @@ impl Replica {
                 index,
                 term: id.term,
             };
-            if let Some(place) = log.place_of(payload)
+            if let Some(place) = log.location_of(payload)
                 && place.len > 0
-                && places.get(&LogItem::Payload(payload))? != Some(place)
+                && locations.get(&LogItem::Payload(payload))? != Some(place)
             {
-                places.void(place);
+                locations.void(place);
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::transit::Transit;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_proto::control;
-use minikv_proto::peer::{ask, reply};
+use minikv_proto::peer::{peer_request, reply};
 use minikv_state::cluster_version::ClusterVersion;
 use parking_lot::Mutex;
 
@@ -33,7 +33,6 @@ pub trait Peers: Send + Sync + 'static {
 
     /// Whether the local replica, which started as the only voter, has yet to learn if `node` has a
     /// newer log.
-    #[doc(hidden)]
     fn awaits_report(&self, _node: NodeId, _group: GroupId) -> bool {
         false
     }
@@ -63,7 +62,7 @@ pub trait Peers: Send + Sync + 'static {
         &self,
         to: NodeId,
         group: GroupId,
-        what: ask::What,
+        what: peer_request::What,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<reply::What, PeerError>>;
 
@@ -129,7 +128,7 @@ impl Peers for NoPeers {
     }
 
     fn may_write(&self, version: ClusterVersion) -> bool {
-        version <= ClusterVersion::FIRST
+        version <= ClusterVersion::OLDEST
     }
 
     fn is_boot_confirmed(&self, _: GroupId) -> bool {
@@ -144,7 +143,7 @@ impl Peers for NoPeers {
         &self,
         node: NodeId,
         _: GroupId,
-        _: ask::What,
+        _: peer_request::What,
         _: Duration,
     ) -> BoxFuture<'static, Result<reply::What, PeerError>> {
         Box::pin(std::future::ready(Err(PeerError::no_peers(node))))

@@ -104,11 +104,11 @@ pub fn receive<'a>(
     Box::pin(async move {
         let loan = replica.store.room_for_checkpoint()?;
         let SnapshotDir { disk, dir } = &replica.snapshot_dir;
-        let runs = EngineManifest::decode("received manifest", manifest)?.runs;
+        let sstables = EngineManifest::decode("received manifest", manifest)?.sstables;
         let above = dir.parent().unwrap_or(dir);
         let mut creation = DirectoryCreation::begin(replica).await?;
         disk.create_dir_all(above)?;
-        let lengths: Vec<u64> = runs.into_iter().map(|run| run.len).collect();
+        let lengths: Vec<u64> = sstables.into_iter().map(|run| run.len).collect();
         check_space(&lengths, disk.space(above)?.free)?;
         let incoming = IncomingCheckpoint::begin(disk.clone(), dir.clone(), manifest).await?;
         for dir in above.ancestors().take(2) {
@@ -176,7 +176,11 @@ async fn fetch_payloads(
     source: &dyn SnapshotSource,
     received: &mut ReceivedSnapshot,
 ) -> Result<(), SnapshotError> {
-    let (places, applied, end) = (&replica.store.places, replica.applied(), log_end(replica));
+    let (locations, applied, end) = (
+        &replica.store.locations,
+        replica.applied(),
+        log_end(replica),
+    );
     let named = named_payloads(&received.prepared.rows())?;
     let (mut unchecked, mut names) = (named.iter(), Vec::new());
     loop {
@@ -222,9 +226,9 @@ async fn fetch_payloads(
         let ids: Vec<PayloadId> = batch.iter().map(|(id, _)| *id).collect();
         let written = replica.store.log.append_payloads(batch).await?;
         let deferred = received.payloads.len();
-        for (id, place) in ids.into_iter().zip(written.places) {
+        for (id, place) in ids.into_iter().zip(written.locations) {
             if id.index > end {
-                places.insert(&LogItem::Payload(id), place)?;
+                locations.insert(&LogItem::Payload(id), place)?;
             } else {
                 received.payloads.push((LogItem::Payload(id), Some(place)));
             }
@@ -344,10 +348,10 @@ fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {
     })?;
     // Frames are sorted by shard, so only the stages of one shard are in memory at a time.
     let (mut vshard, mut stages) = (None, NamedStages::default());
-    let places = &replica.store.places;
+    let locations = &replica.store.locations;
     let mut after = None;
     loop {
-        let page = places.items(after.as_ref(), PAGE)?;
+        let page = locations.items(after.as_ref(), PAGE)?;
         for item in &page {
             let garbage = match item {
                 LogItem::Payload(id) => {
@@ -364,7 +368,7 @@ fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {
                 LogItem::Frame { .. } => false,
             };
             if garbage {
-                places.remove(item)?;
+                locations.remove(item)?;
             }
         }
         match page.last() {

@@ -34,7 +34,7 @@ use minikv_base::env::clock::Instant;
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId, PayloadId};
 use minikv_base::types::KvError;
-use minikv_proto::peer::{self, ask, payload, reply};
+use minikv_proto::peer::{self, payload, peer_request, reply};
 use minikv_storage::engine::EngineError;
 use minikv_storage::engine::export::Export;
 use minikv_storage::log::{LogError, LogItem};
@@ -256,7 +256,7 @@ impl OutgoingSnapshot {
                 .resume
                 .map_or(self.index, |at| at.index.min(self.index));
             self.keep_log(first_needed, last_heard + KEEP_LOG_FOR);
-            let asked = ask::What::Install(offer.clone());
+            let asked = peer_request::What::Install(offer.clone());
             match peers.ask(to, self.group, asked, ANSWER_TIMEOUT).await {
                 Ok(reply::What::Installed(answer)) => {
                     last_heard = clock::now();

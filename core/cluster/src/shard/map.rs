@@ -17,6 +17,16 @@ pub struct ShardOwner {
     pub epoch: u64,
 }
 
+/// Hash partitioning with a fixed number of partitions, like Redis Cluster's hash slots. A key hashes to one of 256
+/// shards, and this map gives the Raft group that owns the shard. With the default of 8 data groups:
+///
+/// | Bucket ID | Key                   | Shard (`VShard::of`) | Group (1 + shard mod 8) |
+/// |-----------|-----------------------|----------------------|-------------------------|
+/// | 1         | `hello`               | 227                  | 4                       |
+/// | 7         | `photos/2026/cat.jpg` | 207                  | 8                       |
+///
+/// Adjacent keys are scattered over the shards, so a listing queries every data group. The map names no nodes, so it
+/// does not change when a group's replicas move.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShardMap {
     homes: Vec<ShardOwner>,

@@ -22,7 +22,7 @@ use crate::group::cluster_cache::{ClusterState, node_state};
 #[derive(Clone, PartialEq, Debug)]
 pub enum NodeHealth {
     Reported(NodeReport),
-    /// It is starting, or its build sends no reports.
+    /// It is starting.
     Unreported,
     Down(Duration),
 }
@@ -47,16 +47,13 @@ pub fn next_policy(
     let is_present = |node: &u64| health.contains_key(node);
     policy.weights.retain(|node, _| is_present(node));
     policy.maintenance.retain(is_present);
-    let is_older =
-        |health: &NodeHealth| matches!(health, NodeHealth::Reported(report) if report.weight == 0);
-    let may_be_older = |health: &NodeHealth| match health {
+    let may_report_soon = |health: &NodeHealth| match health {
         NodeHealth::Reported(_) => false,
-        // A node that is down may be in the middle of its upgrade.
         NodeHealth::Down(time) => *time < rebuild_after,
         NodeHealth::Unreported => true,
     };
-    // After a rollback, the older build may lead group 0 and would undo every move.
-    if health.values().any(is_older) || (!old.is_active() && health.values().any(may_be_older)) {
+    // The first plan by weight waits for all weights, so that replicas move only once.
+    if !old.is_active() && health.values().any(may_report_soon) {
         policy.weights.clear();
         policy.evacuated.clear();
         return policy;
@@ -136,7 +133,7 @@ pub fn spaces(
     // Keys are hashed, so groups have about the same size. The median ignores a node that still has
     // the garbage of a former replica.
     let sizes = health.iter().filter_map(|(node, health)| match health {
-        NodeHealth::Reported(report) if report.weight > 0 => report
+        NodeHealth::Reported(report) => report
             .stored_bytes
             .checked_div(data_replicas(&complete_replicas(*node, report)) as u64),
         _ => None,
@@ -147,13 +144,8 @@ pub fn spaces(
     let of_report = |node: u64, report: &NodeReport| {
         let complete = complete_replicas(node, report);
         let headroom = (report.capacity_bytes / 10).min(group_bytes);
-        // An older build does not report its usable space.
-        let usable = if report.weight == 0 {
-            u64::MAX
-        } else {
-            report.usable_bytes
-        };
-        let more = (usable.saturating_sub(headroom) / group_bytes).min(all as u64) as usize;
+        let more =
+            (report.usable_bytes.saturating_sub(headroom) / group_bytes).min(all as u64) as usize;
         NodeSpace {
             capacity: (!report.disk_full && !report.disk_stalled)
                 .then_some((data_replicas(&complete) + more).min(all)),

@@ -233,7 +233,7 @@ fn evacuation_stops_when_the_other_nodes_run_out_of_space() {
 }
 
 #[test]
-fn policy_stays_inactive_while_a_node_runs_an_older_build() {
+fn policy_stays_inactive_until_every_node_has_reported() {
     let mut cluster = Cluster::new(&[("", 100), ("", 100), ("", 100), ("", 1)]);
     cluster.overrides.insert(3, NodeHealth::Unreported);
     cluster.settle();
@@ -284,20 +284,6 @@ fn returning_node_gets_the_groups_that_it_still_stores() {
     cluster.overrides.insert(2, NodeHealth::Reported(report));
     cluster.settle();
     assert_eq!(cluster.data_groups_of(2), groups);
-}
-
-#[test]
-fn rollback_of_a_node_deactivates_the_policy() {
-    let mut cluster = Cluster::new(&[("", 9); 4]);
-    cluster.settle();
-    assert!(cluster.policy.is_active());
-    let older = NodeReport {
-        weight: 0,
-        ..cluster.report(2)
-    };
-    cluster.overrides.insert(2, NodeHealth::Reported(older));
-    cluster.settle();
-    assert!(!cluster.policy.is_active());
 }
 
 #[test]

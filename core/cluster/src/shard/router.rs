@@ -30,7 +30,6 @@ pub struct Router {
     pub background: BackgroundWork,
     pub jobs: Jobs,
     /// See `Kv::is_trial`.
-    #[doc(hidden)]
     pub is_trial: bool,
     /// Writes that wait for a quota share.
     pub waiting: WaitingWrites,

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use crate::group::Group;
 
 /// Larger values may move to drives, which values in a shared entry cannot.
-pub const MAX_SHARED_VALUE_BYTES: usize = 1 << 10;
+pub(crate) const MAX_SHARED_VALUE_BYTES: usize = 1 << 10;
 /// An entry's space is freed only when its last value is deleted. This bounds the waste.
 const PAYLOAD_BYTES_PER_WRITE: usize = 128;
 
@@ -33,7 +33,7 @@ pub(crate) struct SharedEntry {
 }
 
 impl SharedEntry {
-    /// Whether another write fits. Only puts may fill a long entry, from cluster version 15.
+    /// Whether another write fits. Only puts may fill a long entry.
     pub fn has_room(&self, value: &[u8], is_long: bool) -> bool {
         let max = if is_long { MAX_INLINE_PUTS } else { MAX_ITEMS };
         self.writes.len() < max && self.payload.len() + value.len() <= max * PAYLOAD_BYTES_PER_WRITE

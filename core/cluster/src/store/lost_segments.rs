@@ -20,9 +20,9 @@ const PAGE: usize = 1024;
 impl LocalStore {
     /// The lost segment that held the record at this location, if any. Only meaningful for a
     /// location in the index, because a segment that compaction has deleted also counts as missing.
-    fn loss_at(&self, place: LogLocation) -> Option<LostSegment> {
-        let lost = (self.log).segment_fault(place.stream, place.position.segment());
-        lost.filter(|lost| lost.fault.affects(place))
+    fn loss_at(&self, location: LogLocation) -> Option<LostSegment> {
+        let lost = (self.log).segment_fault(location.stream, location.position.segment());
+        lost.filter(|lost| lost.fault.affects(location))
     }
 
     /// Returns an item's location according to the index and, if its segment is lost, the loss.
@@ -31,13 +31,13 @@ impl LocalStore {
         item: &LogItem,
     ) -> Result<Option<(LogLocation, Option<LostSegment>)>, EngineError> {
         loop {
-            let Some(place) = self.places.get(item)? else {
+            let Some(location) = self.locations.get(item)? else {
                 return Ok(None);
             };
-            let lost = self.loss_at(place);
+            let lost = self.loss_at(location);
             // Compaction may have moved the item and deleted its segment between the two lookups.
-            if lost.is_none() || self.places.get(item)? == Some(place) {
-                return Ok(Some((place, lost)));
+            if lost.is_none() || self.locations.get(item)? == Some(location) {
+                return Ok(Some((location, lost)));
             }
         }
     }
@@ -49,11 +49,11 @@ impl LocalStore {
 
     /// Lost segments that the index still references, in ascending order.
     pub fn lost_segments(&self) -> Vec<LostSegment> {
-        let segments = self.places.segments().into_iter();
+        let segments = self.locations.segments().into_iter();
         let lost =
             segments.filter_map(|(stream, number, _)| self.log.segment_fault(stream, number));
         // Checked again, because compaction may have emptied and deleted the segment in the meantime.
-        lost.filter(|lost| self.places.live(lost.stream, lost.number).items > 0)
+        lost.filter(|lost| self.locations.live(lost.stream, lost.number).items > 0)
             .collect()
     }
 
@@ -66,14 +66,14 @@ impl LocalStore {
             term: u64::MAX,
         });
         loop {
-            let page = self.places.items(Some(&after), PAGE)?;
+            let page = self.locations.items(Some(&after), PAGE)?;
             for item in &page {
                 let payload = match item {
                     LogItem::Payload(payload) if payload.group == group => *payload,
                     _ => return Ok(()),
                 };
-                if self.log.place_of(payload).is_none() && !self.is_stored(item)? {
-                    self.places.remove(item)?;
+                if self.log.location_of(payload).is_none() && !self.is_stored(item)? {
+                    self.locations.remove(item)?;
                 }
             }
             match page.last() {

@@ -55,7 +55,7 @@ pub trait AppliedIndex: Send + Sync {
 
 pub struct LocalStore {
     pub log: Arc<Log>,
-    pub places: LocationIndex,
+    pub locations: LocationIndex,
     pub damage: DamageNotes,
     pub repair_budget: RepairBudget,
     /// Held while a group creates and fsyncs the directory into which it receives a snapshot.
@@ -122,10 +122,10 @@ enum Presence {
 }
 
 impl LocalStore {
-    pub fn new(log: Arc<Log>, places: LocationIndex) -> LocalStore {
+    pub fn new(log: Arc<Log>, locations: LocationIndex) -> LocalStore {
         LocalStore {
             log,
-            places,
+            locations,
             damage: DamageNotes::default(),
             repair_budget: RepairBudget::default(),
             creating_snapshot_dir: tokio::sync::Mutex::new(()),
@@ -144,7 +144,6 @@ impl LocalStore {
 
     /// Makes uploads of large objects leave this much space free. The highest figure stands until
     /// `None` ends the limit, because an unfinished upload lowers the later ones.
-    #[doc(hidden)]
     pub fn keep_from_frames(&self, bytes: Option<u64>) {
         match bytes {
             Some(bytes) => _ = self.kept_from_frames.fetch_max(bytes, Ordering::Relaxed),
@@ -161,10 +160,10 @@ impl LocalStore {
 
     /// Records the location of a durable entry's payload.
     pub(crate) fn record_payload(&self, payload: PayloadId) -> Result<(), EngineError> {
-        match self.log.place_of(payload) {
-            Some(place) => self
-                .places
-                .insert(&LogItem::Payload(payload), place)
+        match self.log.location_of(payload) {
+            Some(location) => self
+                .locations
+                .insert(&LogItem::Payload(payload), location)
                 .map(drop),
             None => Err(EngineError::GivenUp(format!(
                 "{} is durable but has no location",
@@ -181,14 +180,14 @@ impl LocalStore {
         for one in dropped {
             match one {
                 Dropped::Payload(payload) => {
-                    self.places.remove(&LogItem::Payload(*payload))?;
+                    self.locations.remove(&LogItem::Payload(*payload))?;
                 }
                 Dropped::Chunks(run) => {
-                    self.places
+                    self.locations
                         .remove_stage(run.vshard, run.stage, 0..run.count)?;
                 }
                 Dropped::Stage(vshard, stage) => {
-                    self.places.remove_stage(*vshard, *stage, 0..u32::MAX)?;
+                    self.locations.remove_stage(*vshard, *stage, 0..u32::MAX)?;
                 }
             }
             self.damage.forget(one);
@@ -238,21 +237,22 @@ impl LocalStore {
         };
         let bytes = frame.bytes.clone();
         let written = self.log.append_frames(vec![frame]).await;
-        let (place, _hold) = only_item(item, written.map_err(log_failed)?)?;
+        let (location, _hold) = only_item(item, written.map_err(log_failed)?)?;
         loop {
-            let recorded = watch.unless_dropped(|| self.places.insert_if(&item, before, place));
+            let recorded =
+                watch.unless_dropped(|| self.locations.insert_if(&item, before, location));
             match recorded.transpose().map_err(unreadable)? {
                 Some(true) => return Ok(()),
                 // The frame is no longer referenced.
                 None => {
-                    self.places.void(place);
+                    self.locations.void(location);
                     return Err(WriteFrameError::Closed);
                 }
                 // The same frame arrived twice concurrently, or compaction moved the existing copy.
                 Some(false) => match self.presence(&item, &bytes).await {
                     Ok(Presence::Lacking(now)) => before = now,
                     here => {
-                        self.places.void(place);
+                        self.locations.void(location);
                         return here.map(drop);
                     }
                 },
@@ -276,8 +276,8 @@ impl LocalStore {
             Presence::Lacking(before) => before,
         };
         let written = self.log.append_frame_deferred(frame, until_written).await;
-        let (place, _hold) = only_item(item, written.map_err(log_failed)?)?;
-        let recorded = watch.unless_dropped(|| self.places.insert_if(&item, before, place));
+        let (location, _hold) = only_item(item, written.map_err(log_failed)?)?;
+        let recorded = watch.unless_dropped(|| self.locations.insert_if(&item, before, location));
         let error = match recorded.transpose().map_err(unreadable)? {
             Some(true) => return Ok(()),
             Some(false) => {
@@ -285,7 +285,7 @@ impl LocalStore {
             }
             None => WriteFrameError::Closed,
         };
-        self.places.void(place);
+        self.locations.void(location);
         Err(error)
     }
 
@@ -298,10 +298,10 @@ impl LocalStore {
         before: LogLocation,
         bytes: Bytes,
     ) -> Result<(), WriteFrameError> {
-        let (place, _hold) = self.write_item(item, bytes).await?;
-        let recorded = self.places.replace_if(&item, before, place);
+        let (location, _hold) = self.write_item(item, bytes).await?;
+        let recorded = self.locations.replace_if(&item, before, location);
         if !recorded.map_err(unreadable)? {
-            self.places.void(place);
+            self.locations.void(location);
         }
         Ok(())
     }
@@ -316,11 +316,11 @@ impl LocalStore {
         watch: &StageWatch,
     ) -> Result<(), WriteFrameError> {
         let item = LogItem::Payload(payload);
-        let (place, _hold) = self.write_item(item, bytes).await?;
-        let recorded = watch.unless_dropped(|| self.places.insert_if(&item, None, place));
+        let (location, _hold) = self.write_item(item, bytes).await?;
+        let recorded = watch.unless_dropped(|| self.locations.insert_if(&item, None, location));
         let recorded = recorded.transpose().map_err(unreadable)?;
         if recorded != Some(true) {
-            self.places.void(place);
+            self.locations.void(location);
         }
         match recorded {
             Some(_) => Ok(()),
@@ -351,15 +351,15 @@ impl LocalStore {
 
     /// Whether exactly these bytes are stored for this item.
     async fn presence(&self, item: &LogItem, bytes: &Bytes) -> Result<Presence, WriteFrameError> {
-        let place = self.places.get(item).map_err(unreadable)?;
-        if place.is_none() {
+        let location = self.locations.get(item).map_err(unreadable)?;
+        if location.is_none() {
             return Ok(Presence::Lacking(None));
         }
         match self.read_item(*item).await {
             Ok(there) if there == *bytes => Ok(Presence::Intact),
             Ok(_) => Err(WriteFrameError::OtherBytes(item.to_string())),
             Err(ReadItemError::Absent(_)) => Ok(Presence::Lacking(None)),
-            Err(ReadItemError::Other(KvError::Damaged(_))) => Ok(Presence::Lacking(place)),
+            Err(ReadItemError::Other(KvError::Damaged(_))) => Ok(Presence::Lacking(location)),
             Err(ReadItemError::Other(error)) => Err(error.into()),
         }
     }
@@ -382,22 +382,22 @@ impl LocalStore {
     ) -> Result<Bytes, ReadItemError> {
         let (mut moved_from, mut may_misread) = (None, true);
         loop {
-            let place = self.places.get(&item).map_err(unreadable)?;
-            let Some(place) = place else {
+            let location = self.locations.get(&item).map_err(unreadable)?;
+            let Some(location) = location else {
                 return Err(ReadItemError::Absent(item));
             };
             let read = match source {
-                ReadSource::Cache => self.log.read(place, &item).await,
-                ReadSource::Device => self.log.read_uncached(place, &item).boxed().await,
-                ReadSource::Once => self.log.read_once(place, &item).boxed().await,
+                ReadSource::Cache => self.log.read(location, &item).await,
+                ReadSource::Device => self.log.read_uncached(location, &item).boxed().await,
+                ReadSource::Once => self.log.read_once(location, &item).boxed().await,
             };
             match read {
                 Ok(bytes) => return Ok(bytes),
                 // Compaction moved the item after the lookup, so the index has its new location.
                 // Retry once.
-                Err(ReadError::Gone) if moved_from.replace(place).is_none() => {}
+                Err(ReadError::Gone) if moved_from.replace(location).is_none() => {}
                 Err(ReadError::Gone) => {
-                    let what = format!("{item} at {place}: its segment is missing");
+                    let what = format!("{item} at {location}: its segment is missing");
                     return Err(self.damaged(item, what));
                 }
                 Err(error @ ReadError::Unavailable(_)) => {
@@ -433,10 +433,14 @@ impl LocalStore {
         let item = LogItem::Payload(payload);
         // Only a payload that several objects share has offsets. Avoid reading the other objects.
         if offset > 0
-            && let Some(place) = self.places.get(&item).map_err(unreadable)?
+            && let Some(location) = self.locations.get(&item).map_err(unreadable)?
         {
             let is_intact = |content: &[u8]| crc64(content) == checksum;
-            if let Some(content) = self.log.read_slice(place, (offset, len), is_intact).await {
+            if let Some(content) = self
+                .log
+                .read_slice(location, (offset, len), is_intact)
+                .await
+            {
                 return Ok(content);
             }
         }
@@ -513,14 +517,17 @@ impl LocalStore {
 
     /// Records that all referenced data was read and found intact.
     pub fn note_all_intact(&self) {
-        self.damage
-            .note_all_intact(|item| self.places.get(item).is_ok_and(|place| place.is_none()));
+        self.damage.note_all_intact(|item| {
+            self.locations
+                .get(item)
+                .is_ok_and(|location| location.is_none())
+        });
     }
 
     // ---- checkpoints of the location index ----
 
     pub fn overlay_bytes(&self) -> usize {
-        self.places.overlay_bytes()
+        self.locations.overlay_bytes()
     }
 
     /// Bytes written to the meta stream since the process started.
@@ -545,8 +552,8 @@ impl LocalStore {
         let synced = self.log.sync().await;
         synced.map_err(|error| EngineError::GivenUp(error.to_string()))?;
         let complete = self.log.complete_up_to(&applied);
-        let _loan = self.space_for_checkpoint(self.places.checkpoint_bytes())?;
-        self.places.checkpoint(complete).await
+        let _loan = self.space_for_checkpoint(self.locations.checkpoint_bytes())?;
+        self.locations.checkpoint(complete).await
     }
 
     /// Like `room_for_checkpoint`, for a checkpoint whose SSTable and manifest total at most
@@ -593,8 +600,8 @@ fn only_item(
     item: LogItem,
     written: WrittenItems,
 ) -> Result<(LogLocation, Option<Hold>), WriteFrameError> {
-    match written.places.first() {
-        Some(place) => Ok((*place, written.hold)),
+    match written.locations.first() {
+        Some(location) => Ok((*location, written.hold)),
         None => Err(KvError::Unknown(format!("writing {item} returned no location")).into()),
     }
 }

@@ -71,7 +71,6 @@ impl RepairBudget {
     }
 
     /// Whether clients are active enough that copies with a pace of their own should yield too.
-    #[doc(hidden)]
     pub fn has_clients(&self) -> bool {
         self.load.level() >= FULL_LOAD / 2
     }

@@ -197,7 +197,7 @@ pub fn majority_ms(clocks: &[PeerTime], nodes: usize) -> Option<u64> {
     let majority = nodes / 2 + 1;
     let mut walls: Vec<u64> = clocks
         .iter()
-        // A gateway must not trust a clock that its only node distrusts. Older builds carry no time.
+        // A gateway must not trust a clock that its only node distrusts.
         .filter(|clock| nodes > 1 || clock.trusted || clock.carried_ms == 0)
         .map(|clock| clock.wall_ms)
         .filter(|wall| *wall >= EARLIEST_MS)

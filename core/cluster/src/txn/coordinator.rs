@@ -1,5 +1,4 @@
-//! The transaction coordinator, as a state machine: it consumes responses from groups and returns
-//! the next steps.
+//! The transaction coordinator.
 //!
 //! Always true:
 //! * A client waits for exactly two Raft rounds: the pending record and all prepares in parallel,
@@ -118,7 +117,19 @@ pub struct Reaction {
     pub outcome: Option<TxnOutcome>,
 }
 
-/// A running transaction.
+/// The coordinator of one two-phase commit, as a state machine without I/O: it consumes responses from groups and
+/// returns the next steps. Here, a transaction writes to groups 1 and 2, and group 1 stores its record:
+///
+/// | Input                      | Next steps             | Outcome     |
+/// |----------------------------|------------------------|-------------|
+/// | `begin`                    | `Begin`, `Prepare(g2)` |             |
+/// | `Voted(g2, Yes)`           |                        |             |
+/// | `Voted(g1, Yes)`           | `Commit`               |             |
+/// | `Decided(Some(Committed))` | `Finish(g2, true)`     | `Committed` |
+/// | `Finished(g2)`             | `Drop`                 |             |
+///
+/// Group 1 needs no `Prepare` or `Finish`, because `Begin` and `Commit` include its part. The client gets its response
+/// at the outcome, and the remaining steps only clean up.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Coordinator {
     txn: TxnRef,
@@ -162,10 +173,6 @@ impl Coordinator {
             finished: BTreeSet::new(),
         };
         (coordinator, steps)
-    }
-
-    pub fn txn(&self) -> &TxnRef {
-        &self.txn
     }
 
     /// Handles an event. A late event never changes a decision.

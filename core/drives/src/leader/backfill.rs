@@ -33,7 +33,7 @@ impl Packer {
     pub(crate) async fn backfill(&self) -> Result<JobProgress, KvError> {
         let groups = self.node.led_groups();
         let results = join_all(groups.iter().map(|group| async {
-            self.record_placers(group).await?;
+            Self::record_placers(group).await?;
             backfill_some(group).await
         }));
         let results = results.await;
@@ -47,10 +47,8 @@ impl Packer {
         Ok(JobProgress::Idle)
     }
 
-    async fn record_placers(&self, group: &Group) -> Result<(), KvError> {
-        if self.node.has_pack_commands()
-            && !read::records_placers(&*group.replica.view()).map_err(unreadable)?
-        {
+    async fn record_placers(group: &Group) -> Result<(), KvError> {
+        if !read::records_placers(&*group.replica.view()).map_err(unreadable)? {
             commit(group, command::pack(What::RecordPlacers(RecordPlacers {}))).await?;
         }
         Ok(())

@@ -44,11 +44,8 @@ impl Packer {
     async fn pack_rows_of(&self, vshard: VShard, mut keys: Vec<Bytes>) -> Result<(), KvError> {
         let group = self.node.group_of(vshard)?;
         change_packs(&group, vshard, None, Change::StartPacking(Nothing {})).await?;
-        let mut inline = Vec::new();
-        if self.node.has_pack_commands() {
-            let found = movable_rows(&*group.replica.view(), &keys, self.node.min_packed_len());
-            inline = found.map_err(unreadable)?;
-        }
+        let inline = movable_rows(&*group.replica.view(), &keys, self.node.min_packed_len());
+        let inline = inline.map_err(unreadable)?;
         self.pack_inline(&group, vshard, &inline, false).await?;
         let packed: BTreeSet<Bytes> = inline.into_iter().map(|row| row.key).collect();
         keys.retain(|key| !packed.contains(key));

@@ -216,10 +216,7 @@ impl Packer {
             if packs.is_empty() {
                 continue;
             }
-            let mut inline = LostInline::new();
-            if self.node.has_pack_commands() {
-                inline = lost_inline(group, vshard).await.map_err(unreadable)?;
-            }
+            let mut inline = lost_inline(group, vshard).await.map_err(unreadable)?;
             for (found, trailer) in packs.into_iter().rev() {
                 self.attach_lost_runs(group, found, &trailer, &listing, &mut inline)
                     .await?;
@@ -373,7 +370,7 @@ async fn lost_inline(group: &Group, vshard: VShard) -> Result<LostInline, Engine
         for row in read::movable_inlines(&*view, vshard, 1) {
             let row = row?;
             if let Ok(payload) = payload_of_row(&row.content)
-                && store.places.get(&LogItem::Payload(payload))?.is_none()
+                && store.locations.get(&LogItem::Payload(payload))?.is_none()
             {
                 lost.insert(payload.index, row);
             }

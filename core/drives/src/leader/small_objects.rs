@@ -131,10 +131,8 @@ impl Packer {
     /// Begins a pass over all groups that this node leads, even if no data directory is crowded.
     pub(crate) fn move_small_objects_now(&self) -> Result<(), KvError> {
         let pass = Pass::over(&self.node.led_groups(), 0).map_err(unreadable)?;
-        if self.node.has_pack_commands() {
-            self.small_objects.lock().current.get_or_insert(pass);
-            self.wake.small_objects.notify_one();
-        }
+        self.small_objects.lock().current.get_or_insert(pass);
+        self.wake.small_objects.notify_one();
         Ok(())
     }
 
@@ -204,7 +202,7 @@ impl Packer {
     /// Returns whether it did.
     async fn begin_pass(&self) -> Result<bool, KvError> {
         let not_before = self.small_objects.lock().not_before;
-        if !self.node.has_pack_commands() || not_before.is_some_and(|at| clock::now() < at) {
+        if not_before.is_some_and(|at| clock::now() < at) {
             return Ok(false);
         }
         let crowded = self.node.crowded_nodes(&self.node.reports(RECENT).await);

@@ -9,7 +9,7 @@ use minikv_base::ids::{DriveId, NodeId};
 use minikv_base::jobs::JobError;
 use minikv_cluster::pack::DriveMap;
 use minikv_proto::row::{self, DriveState};
-use minikv_state::cluster_version::DRIVES;
+use minikv_state::read;
 
 use super::{DrivePath, LocalDrives};
 use crate::plan::scheme::{self, SchemeChoice};
@@ -109,13 +109,11 @@ impl LocalDrives {
         }
         // Only now, because status commands call this too, and the holder may be waiting for a drive.
         let mut known = self.known.lock().await;
-        self.node
-            .router
-            .require_version(DRIVES)
-            .await
-            .map_err(|error| {
-                JobError::transient(format!("the drives are not in use yet: {error}"))
-            })?;
+        // Group 0 cannot apply anything before its first entries.
+        let directory = self.node.router.directory()?;
+        if directory.query(read::cluster).await?.is_none() {
+            return Err(JobError::transient("the cluster is not founded yet"));
+        }
         loop {
             map = self.node.drives().reload_map().await?;
             let (rows, choice) = changes(&map);

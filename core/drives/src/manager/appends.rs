@@ -23,7 +23,6 @@ impl AppendService for DriveManager {
     }
 }
 
-#[doc(hidden)]
 impl DriveManager {
     pub fn direct_write_counts(&self) -> DirectWriteCounts {
         self.node.drives().direct_write_counts()

@@ -14,9 +14,8 @@ use futures::future::BoxFuture;
 use minikv_base::ids::{DriveId, GroupId, NodeId, StageId};
 use minikv_base::types::KvError;
 use minikv_cluster::pack::DriveMap;
-use minikv_proto::drive::{self as wire, ask::What};
+use minikv_proto::drive::{self as wire, drive_request::What};
 use minikv_proto::row::{self, DriveState};
-use minikv_state::cluster_version::DRIVES;
 
 use super::DriveManager;
 use crate::local::known::MAX_PATH;
@@ -218,7 +217,6 @@ impl DriveManager {
         if self.node.id.is_gateway() {
             return rejected("a gateway stores nothing; add the drive to a node");
         }
-        self.node.router.require_version(DRIVES).await?;
         let mut known = self.local.known.lock().await;
         let added = self.attach_and_register(&mut known, &add).await;
         // Forgets the path if it did not become a drive.

@@ -115,7 +115,6 @@ fn unreadable_with(surveys: &[GroupSurvey], map: &DriveMap, node: u64) -> u64 {
     affected.map(|survey| survey.unreadable_bytes).sum()
 }
 
-#[doc(hidden)]
 impl DriveManager {
     /// One sentence for each way in which this change would make objects less safe.
     pub fn impact(&self, change: PlannedChange) -> BoxFuture<'_, Result<Vec<String>, KvError>> {

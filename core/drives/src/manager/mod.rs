@@ -37,7 +37,7 @@ use minikv_base::ids::NodeId;
 use minikv_base::jobs::{JobError, JobProgress, Schedule};
 use minikv_base::types::KvError;
 use minikv_cluster::pack::error_answer;
-use minikv_proto::drive::{self as wire, ask::What};
+use minikv_proto::drive::{self as wire, drive_request::What};
 use minikv_storage::drive::DriveError;
 use minikv_storage::log::Stream;
 use prost::Message;
@@ -175,7 +175,6 @@ impl DriveManager {
     }
 
     /// The file system or pool of the data directory, if it is known and there is no mirror.
-    #[doc(hidden)]
     pub fn data_dir_device(&self) -> Option<u64> {
         Some(self.node.data_dir_backing.as_ref()?.pool)
     }
@@ -191,20 +190,17 @@ impl DriveManager {
     }
 
     /// Whether the drives are nearly full, and deleted objects have recently been waiting.
-    #[doc(hidden)]
     pub fn needs_early_release(&self) -> bool {
         let reclaim = self.node.reclaim.lock();
         reclaim.is_nearly_full() && reclaim.is_active()
     }
 
     /// Whether packing will soon empty most segments of this stream, so that compacting them is wasted.
-    #[doc(hidden)]
     pub fn is_emptying(&self, stream: Stream) -> bool {
         self.packer.is_emptying(stream)
     }
 
     /// Starts moving small objects to the drives, as if the data directory were crowded.
-    #[doc(hidden)]
     pub fn move_small_objects(&self) -> Result<(), KvError> {
         self.packer.move_small_objects_now()
     }
@@ -347,7 +343,7 @@ impl DriveManager {
     }
 
     /// Serves a request from another node, or from this one.
-    pub fn answer(self: &Arc<Self>, asked: wire::Ask) -> BoxFuture<'_, wire::Answer> {
+    pub fn answer(self: &Arc<Self>, asked: wire::DriveRequest) -> BoxFuture<'_, wire::Answer> {
         Box::pin(async move {
             let unknown =
                 DriveError::Unavailable("this node does not support the request".to_owned());

@@ -75,12 +75,9 @@ impl DriveManager {
         })
     }
 
-    /// The length from which inline contents can be packed, if the cluster version permits it.
-    #[doc(hidden)]
-    pub fn min_packed_len(&self) -> Option<u32> {
-        self.node
-            .has_pack_commands()
-            .then(|| self.node.min_packed_len())
+    /// The length from which inline contents can be packed.
+    pub fn min_packed_len(&self) -> u32 {
+        self.node.min_packed_len()
     }
 
     /// Packs the contents of the rows with these keys, and releases their frames and payloads.

@@ -7,7 +7,6 @@ use minikv_proto::snapshot::{Settings, State};
 use super::{DriveCommandError, DriveManager};
 use crate::snapshots::{KEYS_IN_ROWS, write_settings};
 
-#[doc(hidden)]
 impl DriveManager {
     /// `None` unless this is a single node with a separate data directory. Does no I/O.
     pub fn snapshot_state(&self) -> Option<State> {

@@ -212,12 +212,10 @@ impl DriveManager {
     }
 
     /// Like `status`, with more detail.
-    #[doc(hidden)]
     pub fn overview(self: &Arc<Self>) -> BoxFuture<'_, Result<ErasureOverview, KvError>> {
         self.overview_with(Freshness::Current)
     }
 
-    #[doc(hidden)]
     pub fn overview_with(
         self: &Arc<Self>,
         freshness: Freshness,
@@ -278,7 +276,7 @@ impl DriveManager {
             let mut overview = ErasureOverview {
                 available_bytes: is_known.then(|| capacity.free.saturating_sub(status.loose_bytes)),
                 space: space.clone(),
-                obstacle: outlook::obstacle(&space, &totals),
+                obstacle: None,
                 rebuild,
                 is_full: scheme::writable(topology).is_some() && !space.can_pack(SMALL_PACK, true),
                 is_data_dir_unprotected: !status.drives.is_empty()
@@ -290,9 +288,12 @@ impl DriveManager {
                 status,
             };
             overview.limit_to_replicas(metadata_nodes);
-            if topology.needed.nodes == 0 {
-                explain_remote_drives(&mut overview, &listed, &homes);
-            }
+            let home = if topology.needed.nodes == 0 {
+                explain_remote_drives(&mut overview, &listed, &homes)
+            } else {
+                None
+            };
+            overview.obstacle = outlook::obstacle(&space, &totals, home);
             add_causes(&mut overview, topology);
             add_warnings(&mut overview.status, topology, &reports);
             Ok(overview)

@@ -13,7 +13,7 @@ use minikv_base::env::{clock, task};
 use minikv_base::ids::GroupId;
 use minikv_base::types::KvError;
 use minikv_proto::control::RebuildProgress;
-use minikv_proto::drive::{self as wire, GroupSurvey, ask::What};
+use minikv_proto::drive::{self as wire, GroupSurvey, drive_request::What};
 use minikv_storage::engine::unreadable;
 use prost::Message;
 

@@ -10,13 +10,15 @@ use super::{DriveCondition, ErasureOverview, ErasureStatus};
 use crate::plan::outlook;
 use crate::plan::topology::{NodeReports, Topology};
 
-/// Says why the drives of a node without replicas are empty, or should be (`plan::home`).
+/// Says why the drives of a node without replicas are empty, or should be (`plan::home`). Returns
+/// the node to which their fragments are moving, if they have any.
 pub(super) fn explain_remote_drives(
     overview: &mut ErasureOverview,
     listed: &Topology,
     homes: &BTreeSet<u64>,
-) {
-    let Some(home) = homes.first() else { return };
+) -> Option<u64> {
+    let home = *homes.first()?;
+    let mut is_moving = false;
     let nodes: BTreeSet<u64> = listed.counted().iter().map(|drive| drive.node).collect();
     for node in nodes.difference(homes) {
         let mut drives = overview.status.drives.iter();
@@ -26,18 +28,13 @@ pub(super) fn explain_remote_drives(
             ));
             continue;
         }
-        let fix = format!("give node {home} drives with enough space, or add a third node");
+        let fix = outlook::fix_for_move(home);
         overview.status.warnings.push(format!(
             "objects may need both nodes until their fragments have moved from node {node} to node {home}; if the move does not finish, {fix}"
         ));
-        // The operator has started no drain that could be canceled.
-        if let Some(obstacle) = &mut overview.obstacle
-            && let Some(rest) = obstacle.strip_prefix("the drain ")
-            && let Some((cause, _)) = rest.split_once("; ")
-        {
-            *obstacle = format!("the move to node {home} {cause}; {fix}");
-        }
+        is_moving = true;
     }
+    is_moving.then_some(home)
 }
 
 /// Repeats the overview's causes as warnings, and at the drives that wait because of them.

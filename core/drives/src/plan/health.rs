@@ -41,7 +41,7 @@ pub fn margin(topology: &Topology, pack: &StoredPack) -> Option<usize> {
 }
 
 /// Whether a fragment must be rebuilt or moved. A drive that is merely offline keeps its fragments.
-pub fn must_move(topology: &Topology, pack: &StoredPack, slot: usize) -> bool {
+pub(crate) fn must_move(topology: &Topology, pack: &StoredPack, slot: usize) -> bool {
     let stays = |drive: &DriveInfo| {
         minikv_base::planted!("offline-drive-is-lost" => if !drive.is_online { return false });
         drive.state == DriveState::Active

@@ -119,11 +119,20 @@ pub(crate) fn rounded_size(bytes: u64) -> String {
 }
 
 /// Why a rebuild, drain or conversion cannot finish and then, after a semicolon, what it needs.
-pub(crate) fn obstacle(space: &DriveSpace, totals: &PackTotals) -> Option<String> {
-    repair_obstacle(space, totals).or_else(|| conversion_obstacle(space, totals))
+/// `home`: the node to which fragments are moving without the operator's request (`plan::home`).
+pub(crate) fn obstacle(
+    space: &DriveSpace,
+    totals: &PackTotals,
+    home: Option<u64>,
+) -> Option<String> {
+    repair_obstacle(space, totals, home).or_else(|| conversion_obstacle(space, totals))
 }
 
-fn repair_obstacle(space: &DriveSpace, totals: &PackTotals) -> Option<String> {
+pub(crate) fn fix_for_move(home: u64) -> String {
+    format!("give node {home} drives with enough space, or add a third node")
+}
+
+fn repair_obstacle(space: &DriveSpace, totals: &PackTotals, home: Option<u64>) -> Option<String> {
     let topology = &space.topology;
     let leaving = totals
         .uses
@@ -171,9 +180,14 @@ fn repair_obstacle(space: &DriveSpace, totals: &PackTotals) -> Option<String> {
     } else {
         "cannot finish"
     };
-    Some(format!(
-        "the {work} {state}, because {cause}; {fix}{or_cancel}"
-    ))
+    Some(match home.filter(|_| is_drain) {
+        // The operator has started no drain that could be canceled.
+        Some(home) => format!(
+            "the move to node {home} {state}, because {cause}; {}",
+            fix_for_move(home)
+        ),
+        None => format!("the {work} {state}, because {cause}; {fix}{or_cancel}"),
+    })
 }
 
 /// The cause and the fix.

@@ -121,7 +121,7 @@ fn first_listed(drives: &[&DriveInfo], needed: Tolerance) -> Option<Scheme> {
 }
 
 /// The widest scheme with this parity that fits.
-pub fn widest(parity: usize, drives: &[&DriveInfo], needed: Tolerance) -> Option<Scheme> {
+pub(crate) fn widest(parity: usize, drives: &[&DriveInfo], needed: Tolerance) -> Option<Scheme> {
     let mut schemes = (1..=Scheme::MAX_DATA)
         .rev()
         .filter_map(|data| Scheme::new(data, parity));

@@ -19,7 +19,6 @@ use super::garbage::{self, has_garbage};
 use super::health::{drive_of, is_kept, margin, must_move};
 use super::placement::{self, Purpose, Spread, hash, rank};
 use super::topology::{DriveInfo, Topology};
-pub use crate::release_0_4::plan;
 
 const MAX_TASKS: usize = 256;
 /// This many packs of similar size are merged into one.
@@ -221,7 +220,7 @@ pub(crate) fn scan(
 
 /// Only a rewrite that frees space or leaves a bad drive may use the reserved space. A conversion or a
 /// merge could use it up permanently.
-pub fn repack_purpose(topology: &Topology, packs: &[StoredPack]) -> Purpose {
+pub(crate) fn repack_purpose(topology: &Topology, packs: &[StoredPack]) -> Purpose {
     let is_needed = |pack| has_garbage(pack) || is_hurt(topology, pack);
     if packs.iter().any(is_needed) {
         Purpose::Maintenance
@@ -264,7 +263,7 @@ fn batches(packs: Lowest<StoredPack>, pack_bytes: u64) -> Vec<((u64, u64), Vec<S
 }
 
 /// The moves that restore a pack's fragments and its spread, as far as the drives allow.
-pub fn repair_moves(
+pub(crate) fn repair_moves(
     topology: &Topology,
     pack: &StoredPack,
     needed: Tolerance,

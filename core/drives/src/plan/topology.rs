@@ -43,7 +43,7 @@ impl DriveInfo {
         }
     }
 
-    pub fn takes_fragments(&self) -> bool {
+    pub(crate) fn takes_fragments(&self) -> bool {
         self.state == DriveState::Active && self.is_online && self.is_writable
     }
 }
@@ -59,7 +59,7 @@ pub struct Topology {
 }
 
 /// What a drive's own node reports about it.
-pub fn report_of(reports: &NodeReports, node: u64, drive: DriveId) -> Option<&DriveReport> {
+pub(crate) fn report_of(reports: &NodeReports, node: u64, drive: DriveId) -> Option<&DriveReport> {
     let reported = reports.get(&NodeId(node))?.drives.iter();
     // A path that has lost its drive still reports the drive's ID.
     reported

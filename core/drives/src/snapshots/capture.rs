@@ -211,7 +211,7 @@ fn list_store(disk: &dyn Disk, dir: &Path, store: &str, listing: &mut Listing) -
     listing.small.push(file);
     listing
         .tables
-        .extend(manifest.runs.iter().map(|run| LargeFile {
+        .extend(manifest.sstables.iter().map(|run| LargeFile {
             path: format!("{store}/{}", run.file_name(false)),
             len: run.len,
             kind: FileKind::Table { crc64: run.crc64 },

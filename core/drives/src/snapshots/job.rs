@@ -7,8 +7,9 @@
 //!   when the scrub has woken the drive;
 //! * a drive gives up its last snapshot only if the operator has turned snapshots off or excluded keys
 //!   that the rows contain, the store has replicas, or other drives have newer ones;
-//! * a damaged data directory replaces no snapshot.
+//! * a damaged data directory, or one whose key ring lacks a key that data may need, replaces no snapshot.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,8 +20,10 @@ use minikv_base::env::disk::Open;
 use minikv_base::env::task;
 use minikv_base::ids::DriveId;
 use minikv_base::jobs::JobError;
+use minikv_base::types::SharedSecret;
 use minikv_cluster::group::damaged_log;
-use minikv_proto::snapshot::Manifest;
+use minikv_proto::snapshot::{Manifest, SmallFile};
+use minikv_state::read;
 use minikv_storage::drive::{Drive, working_space};
 
 use super::capture::{self, Capture, KEY_RING, LargeFile};
@@ -360,6 +363,8 @@ impl SnapshotJob {
             keys: self.wants_keys(),
             ..Manifest::default()
         };
+        // Before the key ring is read, because a new key is written to the file first.
+        let needed_keys = self.needed_keys()?;
         node.sync_log().await.map_err(io::Error::other)?;
         let (keys, copies) = (manifest.keys, self.copies.reusable.clone());
         let captured = task::blocking(move || {
@@ -382,7 +387,34 @@ impl SnapshotJob {
             let what = "keyring.toml is missing. Put it back or, if it is kept elsewhere now, run `minikv drive snapshot set --keys no`";
             return Err(io::Error::other(what));
         }
+        if let Some(ids) = self.key_ids(&capture.small)
+            && let Some(id) = needed_keys.difference(&ids).next()
+        {
+            return Err(io::Error::other(format!(
+                "keyring.toml lacks the master key {id}, which this store has had. Put the newest key ring back"
+            )));
+        }
         Ok(Some((manifest, capture)))
+    }
+
+    /// `None` unless the store's key ring is among these files.
+    fn key_ids(&self, files: &[SmallFile]) -> Option<BTreeSet<String>> {
+        let ring = files.iter().find(|file| file.path == KEY_RING)?;
+        Some(self.node.options.key_ids?(&ring.content))
+    }
+
+    /// The master keys that data may need. Until group 0 lists them, those of the newest snapshot.
+    fn needed_keys(&self) -> io::Result<BTreeSet<String>> {
+        let directory = self.node.router.directory().map_err(io::Error::other)?;
+        let (table, name) = (SharedSecret::TABLE, SharedSecret::KEY_IDS.as_bytes());
+        let row = read::opaque(&*directory.replica.view(), table, name);
+        let Some(row) = row.map_err(io::Error::other)? else {
+            let newest = self.copies.manifests.last();
+            let ids = newest.and_then(|newest| self.key_ids(&newest.small));
+            return Ok(ids.unwrap_or_default());
+        };
+        let text = String::from_utf8_lossy(&row.value);
+        Ok(text.lines().map(str::to_owned).collect())
     }
 
     /// Copies the files that `capture` has opened, and forgets those that no longer exist. Returns

@@ -33,7 +33,7 @@ use minikv_base::ids::{DriveId, GroupId};
 use minikv_base::types::SharedSecret;
 use minikv_cluster::group::damaged_log;
 use minikv_proto::snapshot::{Settings, State};
-use minikv_state::cluster_version::{PACK_COMMANDS, VersionRow};
+use minikv_state::cluster_version::{KEYS_IN_SNAPSHOTS, VersionRow};
 use minikv_state::read;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -168,7 +168,7 @@ impl DriveNode {
         chosen.or_else(|| {
             let directory = self.router.groups.find(GroupId::DIRECTORY)?;
             let version = VersionRow::read(&*directory.replica.view()).ok()?;
-            let is_new = version.was_created_with(PACK_COMMANDS);
+            let is_new = version.was_created_with(KEYS_IN_SNAPSHOTS);
             (is_new && !self.snapshots.are_settings_lost).then_some(true)
         })
     }

@@ -136,11 +136,11 @@ impl Node {
     async fn check_other_files(&self) -> Result<(), KvError> {
         let groups = self.router.groups.all();
         let engines: Vec<_> = groups.map(|group| group.replica.engine.clone()).collect();
-        let places = self.store.places.clone();
+        let locations = self.store.locations.clone();
         let (disk, dir) = (self.env.disk.clone(), self.options.data_dir.clone());
         let listed = task::blocking(move || {
             engines.iter().for_each(|engine| engine.check_files());
-            places.store().check_files();
+            locations.store().check_files();
             disk.list(&dir)
         });
         let listed = listed.await.map_err(|error| {

@@ -26,20 +26,20 @@ impl Node {
                 result = result.and(group.replica.engine.repair().await.map(drop));
             }
         }
-        if is_repairable(&self.store.places.damage()) {
-            result = result.and(self.store.places.repair().await.map(drop));
+        if is_repairable(&self.store.locations.damage()) {
+            result = result.and(self.store.locations.repair().await.map(drop));
         }
         result.map_err(unreadable)
     }
 
     /// Whether any rows are damaged in both copies. If so, no segment is emptied or deleted.
     pub(crate) fn has_unreadable_rows(&self) -> bool {
-        let places = self.store.places.damage();
+        let locations = self.store.locations.damage();
         self.router
             .groups
             .all()
             .any(|group| group.has_unreadable_rows())
-            || places.iter().any(|one| !one.repairable)
+            || locations.iter().any(|one| !one.repairable)
     }
 }
 

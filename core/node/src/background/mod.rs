@@ -22,12 +22,14 @@ pub(super) use file_check::FileChecks;
 use minikv_base::env::task;
 use minikv_base::jobs::{JobProgress, Schedule};
 use minikv_base::types::KvError;
-use minikv_cluster::leader::{bucket_snapshots, key_index, sweep};
+use minikv_cluster::leader::{bucket_snapshots, sweep};
 use minikv_storage::log::Log;
 pub use scrubber::ScrubCounts;
 pub(super) use scrubber::{ScrubFinding, Scrubber};
+use tokio::sync::Notify;
 
 use super::cluster::upgrade;
+use super::migration;
 use super::running::Node;
 
 const FORGET_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +42,7 @@ pub(super) fn start(node: &Arc<Node>) {
         node.host.start_tasks(&group);
     }
     let (checkpoints, jobs) = (node.checkpoints.clone(), node.router.jobs.clone());
-    let merging = node.merger.clone().run_as_job(jobs.clone());
+    let merging = node.merger.clone().run(jobs.clone());
     node.keep(task::spawn_thread("merger", merging));
     node.keep(task::spawn(async move { checkpoints.run(jobs).await }));
     let job = node.router.jobs.register("scrub");
@@ -75,11 +77,13 @@ pub(super) fn start(node: &Arc<Node>) {
     spawn(node, "sweep", schedule, |node| async move {
         sweep::round(&node.router, &node.sweep_limits()).await
     });
-    let schedule = Schedule::polling(key_index::INTERVAL);
-    spawn(node, "key-index", schedule, |node| async move {
+    let at_once = Arc::new(Notify::new());
+    at_once.notify_one();
+    let schedule = Schedule::polling(migration::INTERVAL).woken_by(at_once);
+    spawn(node, "migration", schedule, |node| async move {
         // Shares this poll, so that an idle node needs no further timer.
         bucket_snapshots::start_schedules_if_needed(&node.router);
-        key_index::round(&node.router).await
+        migration::round(&node.host).await
     });
     if let Some(walker) = &node.walker {
         let schedule = freeing_space(node, walker.interval());
@@ -102,11 +106,9 @@ pub(super) fn start(node: &Arc<Node>) {
 /// Starts only the work that neither deletes nor reads objects.
 pub(super) fn start_for_restore(node: &Arc<Node>) {
     let (checkpoints, jobs) = (node.checkpoints.clone(), node.router.jobs.clone());
-    let merging = node.merger.clone().run_as_job(jobs.clone());
+    let merging = node.merger.clone().run(jobs.clone());
     node.keep(task::spawn_thread("merger", merging));
     node.keep(task::spawn(async move { checkpoints.run(jobs).await }));
-    let job = node.router.jobs.register("cluster-version");
-    node.keep(task::spawn(upgrade::run(Arc::downgrade(&node.host), job)));
 }
 
 /// The schedule of a job that may free disk space.

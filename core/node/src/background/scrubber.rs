@@ -312,7 +312,7 @@ impl Node {
         let metrics = self.metrics();
         let runs = self.router.groups.all();
         let runs = runs.map(|group| group.replica.engine.durable().bytes);
-        let runs = runs.sum::<u64>() + self.store.places.store().set().bytes();
+        let runs = runs.sum::<u64>() + self.store.locations.store().set().bytes();
         metrics.log_live_bytes + 2 * runs
     }
 
@@ -373,19 +373,19 @@ impl Node {
         let engine = group
             .and_then(|group| self.router.groups.get(group).ok())
             .map(|group| group.replica.engine.clone());
-        let places = self.store.places.clone();
+        let locations = self.store.locations.clone();
         let damage = move |engine: &Option<Arc<dyn Engine>>| match engine {
             Some(engine) => engine.damage(),
-            None => places.damage(),
+            None => locations.damage(),
         };
-        let (before, places) = (damage(&engine), self.store.places.clone());
+        let (before, locations) = (damage(&engine), self.store.locations.clone());
         let (mut run, looked_at) = (pass.run, engine.clone());
         let (read, run) = task::blocking(move || {
             let mut read = None;
             while read.unwrap_or(0) < STEP_BYTES {
                 let block = match &looked_at {
                     Some(engine) => engine.scrub_next(&mut run),
-                    None => places.scrub_next(&mut run),
+                    None => locations.scrub_next(&mut run),
                 };
                 match block {
                     Some(bytes) => read = Some(read.unwrap_or(0) + 2 * bytes),
@@ -435,7 +435,7 @@ impl Node {
                 .and_then(|key| key.item())
                 .ok(),
         };
-        let items = match self.store.places.items(after.as_ref(), ITEMS_PER_PAGE) {
+        let items = match self.store.locations.items(after.as_ref(), ITEMS_PER_PAGE) {
             // These items are unreadable. The damaged SSTable is already on the damage list.
             Err(EngineError::Damaged { .. }) => return Ok(None),
             items => items.map_err(unreadable)?,

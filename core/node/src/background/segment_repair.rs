@@ -54,8 +54,8 @@ struct Pass {
     next_pass_at: Option<Instant>,
 }
 
-fn segment_of(place: &LogLocation) -> SegmentId {
-    (place.stream, place.position.segment())
+fn segment_of(location: &LogLocation) -> SegmentId {
+    (location.stream, location.position.segment())
 }
 
 impl Pass {
@@ -119,10 +119,10 @@ impl Node {
             return Ok(());
         }
         let mut left = Vec::new();
-        for (item, place) in &pass.batch {
+        for (item, location) in &pass.batch {
             let located = self.store.locate(item).map_err(unreadable)?;
-            if matches!(located, Some((now, Some(_))) if now == *place) {
-                left.push((*item, *place));
+            if matches!(located, Some((now, Some(_))) if now == *location) {
+                left.push((*item, *location));
             }
         }
         if left.len() < pass.batch.len() {
@@ -134,7 +134,10 @@ impl Node {
             if self.transport.is_some() {
                 self.forget_if_unreferenced(&pass.batch);
             }
-            let given_up = pass.batch.drain(..).map(|(_, place)| segment_of(&place));
+            let given_up = pass
+                .batch
+                .drain(..)
+                .map(|(_, location)| segment_of(&location));
             pass.unrepaired.extend(given_up);
             self.list_next_batch(pass).await?;
         }
@@ -163,15 +166,18 @@ impl Node {
     }
 
     async fn list_next_batch(&self, pass: &mut Pass) -> Result<(), KvError> {
-        let (places, faults, cursor) =
-            (self.store.places.clone(), pass.faults.clone(), pass.cursor);
+        let (locations, faults, cursor) = (
+            self.store.locations.clone(),
+            pass.faults.clone(),
+            pass.cursor,
+        );
         if !faults.is_empty() {
             let listed = task::blocking(move || {
-                let is_lost = |place: &LogLocation| {
-                    let fault = faults.get(&segment_of(place));
-                    fault.is_some_and(|fault| fault.affects(*place))
+                let is_lost = |location: &LogLocation| {
+                    let fault = faults.get(&segment_of(location));
+                    fault.is_some_and(|fault| fault.affects(*location))
                 };
-                places.items_where(cursor.as_ref(), is_lost, BATCH)
+                locations.items_where(cursor.as_ref(), is_lost, BATCH)
             });
             pass.batch = listed.await.map_err(unreadable)?;
         }
@@ -191,7 +197,7 @@ impl Node {
             .map(|lost| lost.fault)
         {
             None => "the file is back",
-            Some(_) if self.store.places.live(stream, number).items == 0 => NOT_NEEDED,
+            Some(_) if self.store.locations.live(stream, number).items == 0 => NOT_NEEDED,
             Some(fault @ SegmentFault::Truncated { .. })
                 if pass.has_cleared((stream, number), &fault)
                     && (self.log.pad_segment(stream, number).await).map_err(log_failed)? =>

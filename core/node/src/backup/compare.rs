@@ -26,7 +26,6 @@ const TRACKED_BYTES: usize = 64 << 20;
 
 impl Node {
     /// Passes a standby's request to the nodes that it concerns.
-    #[doc(hidden)]
     pub fn compare_for_standby(
         &self,
         request: Compare,

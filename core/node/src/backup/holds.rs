@@ -30,7 +30,7 @@ use minikv_cluster::pack::all_packed_runs;
 use minikv_cluster::replica::AppliedMark;
 use minikv_cluster::store::ReadItemError;
 use minikv_drives::plan::readable::{Readability, readability};
-use minikv_proto::backup::{self as wire, Answer, GroupAt, ask::What};
+use minikv_proto::backup::{self as wire, Answer, GroupAt, backup_request::What};
 use minikv_proto::control::BackupHold;
 use minikv_state::entry::crc64;
 use minikv_state::read;
@@ -72,7 +72,7 @@ struct Hold {
 
 pub(super) struct Held {
     groups: Vec<(GroupAt, Box<dyn View>)>,
-    places: LocationIndexView,
+    locations: LocationIndexView,
     _packed: Vec<PackedRunsPin>,
 }
 
@@ -201,15 +201,21 @@ async fn end_in_time(holds: Weak<Holds>, id: u64) {
     }
 }
 
+/// Part of the error of a node that has lost its hold. Clients recognize it, so it never changes.
+pub const HOLD_ENDED: &str = "does not hold this backup any more";
+
 pub(super) fn ended(host: &GroupHost) -> KvError {
     KvError::Unavailable(format!(
-        "node {} does not hold this backup any more: the node restarted, its disk is full, or the backup made no progress for five minutes",
+        "node {} {HOLD_ENDED}: the node restarted, its disk is full, or the backup made no progress for five minutes",
         host.identity.node.0
     ))
 }
 
 /// Handles a request from the node that coordinates a backup, which may be this one.
-pub(crate) async fn answer(host: &GroupHost, asked: wire::Ask) -> Result<Answer, KvError> {
+pub(crate) async fn answer(
+    host: &GroupHost,
+    asked: wire::BackupRequest,
+) -> Result<Answer, KvError> {
     let mut answer = Answer::default();
     match asked.what {
         Some(What::Survey(_)) => answer.groups = survey(host).await,
@@ -279,7 +285,7 @@ async fn hold(host: &GroupHost, id: u64, wanted: wire::Hold) -> Result<Vec<Group
     let is_same = |held: &Arc<Held>| held.marks().eq(groups.iter().map(|(at, _)| at));
     if wanted.round > hold.round && !hold.held.as_ref().is_some_and(is_same) {
         hold.held = (!groups.is_empty()).then(|| {
-            let places = host.storage.store.places.view();
+            let locations = host.storage.store.locations.view();
             let ids = groups.iter().map(|(at, _)| GroupId(at.group as u16));
             let pins = ids
                 .filter(|id| *id != GroupId::DIRECTORY)
@@ -287,7 +293,7 @@ async fn hold(host: &GroupHost, id: u64, wanted: wire::Hold) -> Result<Vec<Group
             let _packed = pins.collect();
             Arc::new(Held {
                 groups,
-                places,
+                locations,
                 _packed,
             })
         });
@@ -354,9 +360,9 @@ async fn piece(
 ) -> Result<Option<Bytes>, KvError> {
     let (whole, log) = (LogItem::Payload(piece.payload), &host.storage.store.log);
     let is_intact = |bytes: &[u8]| crc64(bytes) == piece.crc64;
-    if let Ok(Some(place)) = held.places.get(&whole)
+    if let Ok(Some(location)) = held.locations.get(&whole)
         && let Some(bytes) = log
-            .read_slice(place, (piece.offset, piece.len), is_intact)
+            .read_slice(location, (piece.offset, piece.len), is_intact)
             .await
     {
         return Ok(Some(bytes));
@@ -369,8 +375,8 @@ async fn piece(
 /// and then another replica. `None`: no copy is intact.
 async fn item(host: &GroupHost, held: &Held, item: LogItem) -> Result<Option<Bytes>, KvError> {
     let store = &host.storage.store;
-    if let Ok(Some(place)) = held.places.get(&item)
-        && let Ok(bytes) = store.log.read(place, &item).await
+    if let Ok(Some(location)) = held.locations.get(&item)
+        && let Ok(bytes) = store.log.read(location, &item).await
     {
         return Ok(Some(bytes));
     }

@@ -31,6 +31,7 @@ pub(crate) mod tests;
 
 pub(super) use compare::compare;
 pub use distinct::DistinctBytes;
+pub use holds::HOLD_ENDED;
 pub(super) use holds::{Holds, answer, item_named};
 pub use items::{BackupItemRef, frame_names, needed_by, spaces_of};
 pub use onto_drives::RestoreOntoDrives;

@@ -107,12 +107,8 @@ impl RestoreOntoDrives {
     pub fn expect(&mut self, rows: &[Row]) -> Result<(), RestoreError> {
         let rows = &self.pieces.rows(rows.to_vec())?;
         self.arriving.clear();
-        if let Some(min_len) = self
-            .node
-            .drives
-            .min_packed_len()
-            .filter(|_| self.packs_inline)
-        {
+        if self.packs_inline {
+            let min_len = self.node.drives.min_packed_len();
             self.arriving_inline = inline_of(rows)?;
             self.arriving_inline
                 .retain(|_, (_, len)| *len >= min_len.into());
@@ -132,10 +128,9 @@ impl RestoreOntoDrives {
     }
 
     /// Whether an item of the expected rows was already added for another row.
-    #[doc(hidden)]
     pub fn has_item(&self, name: &Bytes) -> Result<bool, RestoreError> {
         let item = item_named(&self.pieces.new_name(name))?;
-        Ok(self.node.store.places.get(&item)?.is_some() || self.is_packed(item)?)
+        Ok(self.node.store.locations.get(&item)?.is_some() || self.is_packed(item)?)
     }
 
     fn is_packed(&self, item: LogItem) -> Result<bool, RestoreError> {

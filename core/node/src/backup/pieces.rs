@@ -174,7 +174,7 @@ impl PieceRelocation {
         }
     }
 
-    pub fn last_index(&self, group: GroupId) -> Option<u64> {
+    pub(crate) fn last_index(&self, group: GroupId) -> Option<u64> {
         self.last.get(&group).map(|last| last.index)
     }
 
@@ -240,7 +240,7 @@ impl PieceRelocation {
     }
 
     /// The name that an item of the current page has in the restored store.
-    pub fn new_name(&self, name: &Bytes) -> Bytes {
+    pub(crate) fn new_name(&self, name: &Bytes) -> Bytes {
         let relocated = PayloadPiece::parse(name).and_then(|piece| self.page.get(&piece));
         relocated.map_or_else(|| name.clone(), |(new, _)| name_of(*new))
     }

@@ -17,8 +17,8 @@ use futures::future::{BoxFuture, join_all, try_join_all};
 use minikv_base::env::{clock, random};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::KvError;
-use minikv_proto::backup::{self as wire, Answer, GroupAt, ask::What};
-use minikv_proto::peer::{ask, reply};
+use minikv_proto::backup::{self as wire, Answer, GroupAt, backup_request::What};
+use minikv_proto::peer::{peer_request, reply};
 use minikv_state::cluster_version::VersionRow;
 
 use super::holds::{self, MAX_PAUSE};
@@ -50,7 +50,7 @@ impl Node {
     pub async fn begin_backup(&self) -> Result<BackupPoint, KvError> {
         let id = random::u64();
         let holders = self.holders(id).await?;
-        let moment = self.moment(id, &holders).await;
+        let moment = self.backup_point(id, &holders).await;
         if moment.is_err() {
             self.end_backup(id).await;
         }
@@ -66,12 +66,12 @@ impl Node {
     }
 
     pub async fn keep_backup(&self, id: u64) {
-        self.tell(self.all_nodes(), id, What::Keep(wire::Keep {}))
+        self.broadcast(self.all_nodes(), id, What::Keep(wire::Keep {}))
             .await;
     }
 
     pub async fn end_backup(&self, id: u64) {
-        self.tell(self.all_nodes(), id, What::Release(wire::Release {}))
+        self.broadcast(self.all_nodes(), id, What::Release(wire::Release {}))
             .await;
     }
 
@@ -94,13 +94,13 @@ impl Node {
         }
     }
 
-    async fn moment(&self, id: u64, holders: &Holders) -> Result<BackupPoint, KvError> {
+    async fn backup_point(&self, id: u64, holders: &Holders) -> Result<BackupPoint, KvError> {
         let began = clock::now();
         let found = clock::timeout(MAX_PAUSE, self.two_equal_rounds(id, holders)).await;
         let busy = "timed out waiting for writes to pause; check that all nodes run this version of minikv";
         let groups = found.map_err(|_| KvError::Unavailable(busy.to_owned()))??;
         let nodes = holders.keys().copied().collect();
-        self.tell(nodes, id, What::Keep(wire::Keep {})).await;
+        self.broadcast(nodes, id, What::Keep(wire::Keep {})).await;
         let paused = began.elapsed();
         if groups.len() != usize::from(self.identity.data_groups) + 1 {
             let why = "a group has just moved to another node".to_owned();
@@ -111,7 +111,8 @@ impl Node {
         Ok(BackupPoint {
             id,
             cluster: self.identity.cluster,
-            version: version.version(),
+            // Group 0 may not have recorded the migration yet.
+            version: version.version().max(self.options.oldest_version()),
             groups,
             paused,
             floor_ms: Some(self.router.cluster_cache.clock().expiry_ms()),
@@ -146,7 +147,7 @@ impl Node {
 
     /// Sends a message to `nodes` and only logs failures. A node that misses the message ends its
     /// pause and its hold after a timeout.
-    async fn tell(&self, nodes: Vec<NodeId>, id: u64, what: What) {
+    async fn broadcast(&self, nodes: Vec<NodeId>, id: u64, what: What) {
         let told = nodes.into_iter();
         let told = told.map(|node| self.ask_for_backup(node, id, what.clone()));
         for error in join_all(told).await.into_iter().filter_map(Result::err) {
@@ -166,12 +167,17 @@ impl Node {
                 _ => ANSWER_TIMEOUT,
             };
             let what = Some(what);
-            let asked = wire::Ask { id, what };
+            let asked = wire::BackupRequest { id, what };
             let peers = self.host.peers.as_ref();
             let Some(peers) = peers.filter(|_| node != self.identity.node) else {
                 return holds::answer(&self.host, asked).await;
             };
-            let answer = peers.ask(node, GroupId::DIRECTORY, ask::What::Backup(asked), timeout);
+            let answer = peers.ask(
+                node,
+                GroupId::DIRECTORY,
+                peer_request::What::Backup(asked),
+                timeout,
+            );
             let why = match answer.await {
                 Ok(reply::What::Backup(answer)) => return Ok(answer),
                 Ok(_) => format!("node {} sent an unexpected response", node.0),

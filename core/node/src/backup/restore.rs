@@ -284,7 +284,10 @@ impl Restore {
             claim,
             identity,
             version,
-            merging: Some(task::spawn_thread("merge", storage.merger.clone().run())),
+            merging: Some(task::spawn_thread(
+                "merge",
+                storage.merger.clone().run(Default::default()),
+            )),
             storage,
             groups: Vec::new(),
         };
@@ -313,7 +316,6 @@ impl Restore {
 
     /// Makes the restored node judge its clock by the time of the backup. Otherwise it trusts the
     /// clock of this machine.
-    #[doc(hidden)]
     pub async fn set_backup_time(&mut self, time_ms: u64) -> Result<(), RestoreError> {
         let Claim { disk, dir, .. } = &self.claim;
         Ok(crate::time_file::save_floor(&**disk, dir, time_ms).await?)
@@ -321,7 +323,6 @@ impl Restore {
 
     /// Announces, before any rows, that the items are those of `live_items_of`. The items of each
     /// page must then directly follow its rows.
-    #[doc(hidden)]
     pub fn expect_pieces(&mut self) {
         self.pieces = PieceRelocation::new(self.groups.iter().map(|filled| &filled.at));
         self.pieces_at_start = self.pieces.clone();
@@ -354,10 +355,9 @@ impl Restore {
     }
 
     /// Whether an item of the last rows was already added for another row.
-    #[doc(hidden)]
     pub fn has_item(&self, name: &Bytes) -> Result<bool, RestoreError> {
         let item = item_named(&self.pieces.new_name(name))?;
-        Ok(self.storage.store.places.get(&item)?.is_some())
+        Ok(self.storage.store.locations.get(&item)?.is_some())
     }
 
     /// Adds items as (name, data) pairs. Skips items that are already present, because several rows
@@ -523,7 +523,7 @@ pub(super) fn absent_items(
     let mut absent = BTreeMap::new();
     for (name, bytes) in items {
         let item = item_named(&name)?;
-        if storage.store.places.get(&item)?.is_none() {
+        if storage.store.locations.get(&item)?.is_none() {
             absent.insert(item, bytes);
         }
     }
@@ -540,7 +540,7 @@ pub(crate) async fn write_items(
         dir,
         items.values().map(|bytes| bytes.len() as u64).sum(),
     )?;
-    let (log, places) = (&storage.log, &storage.store.places);
+    let (log, locations) = (&storage.log, &storage.store.locations);
     let writes = items.into_iter().map(|(item, bytes)| async move {
         let written = match item {
             LogItem::Payload(id) => log.append_payloads(vec![(id, bytes)]).await?,
@@ -553,8 +553,8 @@ pub(crate) async fn write_items(
                 log.append_frames(vec![frame]).await?
             }
         };
-        let place = written.places.first().ok_or(LogError::Closed)?;
-        places.insert(&item, *place)?;
+        let location = written.locations.first().ok_or(LogError::Closed)?;
+        locations.insert(&item, *location)?;
         Ok::<_, RestoreError>(())
     });
     // Run concurrently, so that they share fsyncs.

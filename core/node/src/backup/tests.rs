@@ -14,14 +14,14 @@ use minikv_base::types::{
     Bucket, NewContent, TransactChange, TransactWrite, VersionSelector, Versioning,
 };
 use minikv_cluster::kv::Kv;
-use minikv_proto::backup::{self as wire, Read, Row, ask::What};
+use minikv_proto::backup::{self as wire, Read, Row, backup_request::What};
 use minikv_sim::{SimDisk, run};
 
 use super::holds::{HOLD_FOR, MAX_HELD, MAX_PAUSE};
 use super::{BackupPoint, Restore, RestoreError, live_items_of, needed_by, spaces_of};
-use crate::cluster_tests::Nodes;
-use crate::sim_tests::{disk, options};
-use crate::tests::{get, keys, make_bucket, new, put};
+use crate::tests::cluster::Nodes;
+use crate::tests::simulated::{disk, options};
+use crate::tests::single_node::{get, keys, make_bucket, new, put};
 use crate::{Node, StartError};
 
 #[derive(Clone)]
@@ -365,7 +365,7 @@ fn backup_hold_expires_after_its_client_dies() {
         let (node, bucket) = one_object().await;
         let (round, groups) = (1, vec![1]);
         let what = Some(What::Hold(wire::Hold { round, groups }));
-        let held = super::answer(&node.host, wire::Ask { id: 1, what }).await;
+        let held = super::answer(&node.host, wire::BackupRequest { id: 1, what }).await;
         assert_eq!(held.unwrap().groups.len(), 1);
         let began = clock::now();
         put(&node.kv(), &bucket, "a", Bytes::from("second")).await;

@@ -17,7 +17,7 @@ use minikv_cluster::replica::history::are_incompatible;
 use minikv_cluster::replica::peers::{PeerError, Peers};
 use minikv_cluster::replica::snapshot_receiver::last_entry_of;
 use minikv_proto::control::{CheckHistory, Position, request};
-use minikv_proto::peer::{self, LogId, appended, ask};
+use minikv_proto::peer::{self, LogId, appended, peer_request};
 
 use super::exchange::BootExchange;
 use super::markers::Markers;
@@ -55,16 +55,16 @@ fn leads_alone(group: &Group, term: u64) -> bool {
 }
 
 /// Whether this is an append or a snapshot that would replace committed entries.
-pub(crate) fn replaces_committed(group: &Group, request: &ask::What) -> bool {
+pub(crate) fn replaces_committed(group: &Group, request: &peer_request::What) -> bool {
     match request {
-        ask::What::Append(append) => append.vote.is_some_and(|vote| {
+        peer_request::What::Append(append) => append.vote.is_some_and(|vote| {
             if append.entries.is_empty() && leads_alone(group, vote.term) {
                 return true;
             }
             let entries = append.entries.iter().filter_map(|entry| entry.id);
             contradicts(group, vote.term, entries.chain(append.committed))
         }),
-        ask::What::Install(install) => install
+        peer_request::What::Install(install) => install
             .vote
             .is_some_and(|vote| contradicts(group, vote.term, last_entry_of(&install.manifest))),
         _ => false,
@@ -74,8 +74,8 @@ pub(crate) fn replaces_committed(group: &Group, request: &ask::What) -> bool {
 /// The response to an append whose previous entry contradicts a committed one, which Raft would take
 /// for a match. It is no proof of a divergence, because a leader guesses the terms of its damaged
 /// entries. A conflict makes the leader go back, and send the entries themselves or a snapshot.
-pub(crate) fn conflict(group: &Group, request: &ask::What) -> Option<peer::Appended> {
-    let ask::What::Append(append) = request else {
+pub(crate) fn conflict(group: &Group, request: &peer_request::What) -> Option<peer::Appended> {
+    let peer_request::What::Append(append) = request else {
         return None;
     };
     contradicts(group, append.vote?.term, append.previous).then(|| peer::Appended {
@@ -104,10 +104,7 @@ pub(crate) async fn check_receiver(
             .chain([last])
             .collect(),
     });
-    match peers.control(node, request, TIMEOUT).await {
-        Err(error) if !error.is_unsupported() => Err(error),
-        _ => Ok(()),
-    }
+    peers.control(node, request, TIMEOUT).await.map(drop)
 }
 
 /// Before a snapshot: stops the replica if the snapshot lacks an entry that is committed here. Otherwise

@@ -52,7 +52,7 @@ async fn detect(net: &dyn Net, addresses: Vec<String>, markers: &Markers) -> boo
 }
 
 /// Fails if this directory is a clone. Besides the peers, it probes this node's previous address,
-/// which works even if the peers are down or run an older build.
+/// which works even if the peers are down.
 pub(crate) async fn check_at_start(
     env: &Env,
     options: &NodeOptions,

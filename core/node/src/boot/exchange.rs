@@ -33,11 +33,13 @@ use minikv_base::env::disk::Disk;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::jobs::{Job, JobError, Jobs};
 use minikv_cluster::replica::peers::{PeerError, Peers};
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
+use minikv_state::cluster_version::ClusterVersion;
 use parking_lot::Mutex;
 use prost::Message;
 
 use super::addresses::Addresses;
+use super::builds::Builds;
 use super::confirmations::Confirmations;
 use super::known::{BootVerdict, KnownBoots};
 use super::markers::Markers;
@@ -72,6 +74,10 @@ pub(crate) enum ExchangeError {
     Outdated,
     #[error("the peer sent an unexpected response")]
     OtherAnswer,
+    #[error(
+        "node {0} runs a release before 0.6, and cannot take part in this cluster; restart it with the release that the other nodes run"
+    )]
+    TooOld(u64),
     #[error("the peer was declared lost during cluster recovery")]
     GivenUp,
     #[error(
@@ -91,6 +97,7 @@ pub(crate) fn report_exchange(job: &Job, error: Option<&ExchangeError>) {
         Some(error @ (ExchangeError::NotWritten(_) | ExchangeError::Unreadable(_))) => {
             job.failed(JobError::transient(error));
         }
+        Some(error @ ExchangeError::TooOld(_)) => job.failed(JobError::persistent(error)),
         _ => job.succeeded(),
     }
 }
@@ -111,6 +118,7 @@ pub(crate) struct BootExchange {
     /// Ensures that only one task at a time writes the file.
     writing: tokio::sync::Mutex<()>,
     jobs: Jobs,
+    pub builds: Builds,
 }
 
 impl BootExchange {
@@ -140,6 +148,7 @@ impl BootExchange {
             exclusion: Arc::new(exclusion),
             writing: tokio::sync::Mutex::new(()),
             jobs: Jobs::default(),
+            builds: Builds::new(ClusterVersion::OLDEST, ClusterVersion::NEWEST),
         })
     }
 
@@ -433,6 +442,7 @@ impl BootExchange {
             addresses: rows.addresses,
             recovered: self.recovered().to_wire(),
             digest,
+            newest: self.builds.newest.0,
         })
     }
 
@@ -442,6 +452,7 @@ impl BootExchange {
         &self,
         from: NodeId,
         answer: peer::Booted,
+        peers: &dyn Peers,
     ) -> Result<Option<Boot>, ExchangeError> {
         let heard = Recovered::of_wire(answer.recovered.as_ref());
         self.hear_of_recovery(&heard).await?;
@@ -467,6 +478,9 @@ impl BootExchange {
         let others = table.iter().filter(|(node, _)| *node != from);
         let table: KnownBoots = others.collect();
         self.learn(from, table, &answer.addresses).await?;
+        self.builds
+            .check(peers, from, theirs.number, answer.newest)
+            .await?;
         self.confirmations.lock().add(from);
         Ok(None)
     }
@@ -479,7 +493,7 @@ impl BootExchange {
         let (mut sent, mut received) = (0, 0);
         loop {
             let (digest, rows) = self.rows_unless(sent);
-            let question = ask::What::Boot(peer::Boot {
+            let question = peer_request::What::Boot(peer::Boot {
                 number: self.own().number,
                 nonce: nonce_to_wire(self.own()),
                 table: rows.nodes,
@@ -487,6 +501,7 @@ impl BootExchange {
                 after: after.map(|known| boot_to_wire(self.node, known)),
                 addresses: rows.addresses,
                 recovered: self.recovered().to_wire(),
+                newest: self.builds.newest.0,
             });
             // The request is not for any group, so group 0 stands in for the node.
             let answer = peers
@@ -495,7 +510,7 @@ impl BootExchange {
             let known = match answer {
                 Ok(reply::What::Booted(answer)) => {
                     (sent, received) = (digest, answer.digest);
-                    self.take_answer(to, answer).await
+                    self.take_answer(to, answer, &*peers).await
                 }
                 Ok(_) => Err(ExchangeError::OtherAnswer),
                 Err(error) => Err(error.into()),
@@ -517,7 +532,7 @@ impl BootExchange {
                 Ok(Some(_)) => clock::sleep(RETRY_DELAY).await,
                 Err(error) => {
                     tracing::debug!(to = to.0, %error, "this boot is not confirmed");
-                    let delay = if was_confirmed {
+                    let delay = if was_confirmed || matches!(error, ExchangeError::TooOld(_)) {
                         *REPEAT_INTERVAL.start()
                     } else {
                         RETRY_DELAY
@@ -555,6 +570,7 @@ mod tests {
     fn asks(own: Boot, table: &KnownBoots) -> peer::Boot {
         peer::Boot {
             known_digest: 0,
+            newest: ClusterVersion::NEWEST.0,
             number: own.number,
             nonce: nonce_to_wire(own),
             table: table_to_wire(table),

@@ -21,9 +21,6 @@ use super::{new_directory, table_file};
 use crate::{Cluster, StartError};
 use minikv_storage::mirrored_file::{Body, MirroredFile, MirroredRead};
 
-/// The format of a new data directory. It increases with the cluster version (`raise_format`),
-/// because any build that opens the directory must be able to read its entries.
-const FORMAT: u32 = ClusterVersion::FIRST.0;
 const MAGIC: [u8; 8] = *b"minikvID";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -80,7 +77,7 @@ pub(crate) async fn open(
         MirroredRead::Absent => {
             refuse_foreign(disk, dir)?;
             let identity = draw(data_groups, cluster, disk_name);
-            write(disk, dir, &identity, ClusterVersion(FORMAT)).await?;
+            write(disk, dir, &identity, ClusterVersion::OLDEST.min(newest)).await?;
             Ok(OpenedIdentity {
                 identity,
                 is_new: true,
@@ -187,7 +184,10 @@ pub fn stored_node(disk: &dyn Disk, dir: &Path) -> Result<Option<StoredNode>, St
 
 /// The cluster version that a build must support to open a data directory. An upgrade raises it on
 /// every node before it takes effect. `None` without a readable identity.
-pub fn stored_version(disk: &dyn Disk, dir: &Path) -> Result<Option<ClusterVersion>, StartError> {
+pub(crate) fn stored_version(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<Option<ClusterVersion>, StartError> {
     let found = MirroredFile::new(dir, "identity", MAGIC).read(disk);
     Ok(match found.map_err(StartError::io("read identity", dir))? {
         MirroredRead::Intact { bodies, .. } => {
@@ -318,7 +318,7 @@ mod tests {
             disk: Vec::new(),
         };
         let file = MirroredFile::new(Path::new("/data"), "identity", MAGIC);
-        let bytes = file.encode(FORMAT, &encode(&identity));
+        let bytes = file.encode(1, &encode(&identity));
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, GOLDEN);
         let body = file.decode(&bytes).unwrap();
@@ -334,13 +334,13 @@ mod tests {
             disk.plant_dir("/data").unwrap();
             let (on, dir) = (disk.env().disk, Path::new("/data"));
             let (old, new) = (ClusterVersion(1), ClusterVersion(2));
-            let first = open(&*on, dir, 8, None, &[], new).await.unwrap();
+            let first = open(&*on, dir, 8, None, &[], old).await.unwrap();
             assert_eq!(
                 open(&*on, dir, 8, None, &[], old).await.unwrap().identity,
                 first.identity
             );
             let twin = MirroredFile::new(dir, "identity", MAGIC);
-            let older = twin.encode(FORMAT, &encode(&first.identity));
+            let older = twin.encode(1, &encode(&first.identity));
             raise_format(&*on, dir, new).await.unwrap();
             for half_raised in [false, true] {
                 if half_raised {

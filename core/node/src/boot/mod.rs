@@ -10,6 +10,7 @@
 //!   recovered   the nodes that continued after a majority was permanently lost
 //!   exchange    peers confirm or reject this boot, and learn its address
 //!               (`confirmations`, `table_file`, `wire`)
+//!   builds      a peer that runs too old a release is not confirmed
 //!   duplicate   a clone of a running node does not start
 //!   vote_guard  a disk that may be a snapshot elects no leader that lacks its forgotten entries
 //!               (`vote_rules`, `positions`)
@@ -20,6 +21,7 @@
 //! ```
 
 pub(crate) mod addresses;
+pub(crate) mod builds;
 pub(crate) mod committed_file;
 mod confirmations;
 pub(crate) mod diverged;

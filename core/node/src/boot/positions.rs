@@ -8,13 +8,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::future::try_join;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::{Group, MemberStatus};
 use minikv_cluster::raft::types::{decode_vote, voters_of};
 use minikv_cluster::replica::peers::{PeerError, Peers};
 use minikv_proto::control::{Position, Positions, ReadPositions, request, response};
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer;
 use minikv_storage::log;
 
 use crate::transport::Inner;
@@ -118,10 +117,6 @@ pub(crate) fn report(inner: &Inner, request: &ReadPositions) -> Positions {
     }
 }
 
-fn unexpected(node: NodeId) -> PeerError {
-    PeerError::other(node, "unexpected response")
-}
-
 pub(super) async fn request(
     peers: &dyn Peers,
     node: NodeId,
@@ -129,46 +124,8 @@ pub(super) async fn request(
 ) -> Result<Positions, PeerError> {
     let groups = groups.iter().map(|id| u32::from(id.0)).collect();
     let request = request::What::ReadPositions(ReadPositions { groups });
-    match peers.control(node, request, TIMEOUT).await {
-        Ok(response::What::Positions(positions)) => Ok(positions),
-        Ok(_) => Err(unexpected(node)),
-        Err(error) if error.is_unsupported() => request_from_older_build(peers, node).await,
-        Err(error) => Err(error),
+    match peers.control(node, request, TIMEOUT).await? {
+        response::What::Positions(positions) => Ok(positions),
+        _ => Err(PeerError::other(node, "unexpected response")),
     }
-}
-
-/// An older build reveals everything except its committed entries, in two other responses.
-async fn request_from_older_build(peers: &dyn Peers, node: NodeId) -> Result<Positions, PeerError> {
-    let ask = |what| peers.ask(node, GroupId::DIRECTORY, what, TIMEOUT);
-    let responses = try_join(
-        ask(ask::What::Survey(peer::Survey::default())),
-        ask(ask::What::Report(peer::Report {})),
-    );
-    let (reply::What::Surveyed(survey), reply::What::Report(report)) = responses.await? else {
-        return Err(unexpected(node));
-    };
-    let groups = survey.copies.into_iter().map(|copy| {
-        let member = report
-            .groups
-            .iter()
-            .find(|member| member.group == copy.group);
-        let joint = copy.voters.len() > 1;
-        let voters: Vec<u64> = copy.voters.into_iter().flat_map(|set| set.nodes).collect();
-        let is_electable = copy.trouble.is_empty() && voters.contains(&node.0);
-        Position {
-            group: copy.group,
-            term: member.map_or(0, |member| member.term),
-            last: copy.last.filter(|_| is_electable),
-            committed: None,
-            boundaries: Vec::new(),
-            stalled: report.disk_stalled,
-            joint,
-            leads: member.is_some_and(|member| member.leader == node.0),
-            voters,
-        }
-    });
-    Ok(Positions {
-        groups: groups.collect(),
-        starting: false,
-    })
 }

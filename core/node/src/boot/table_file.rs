@@ -82,7 +82,7 @@ pub(crate) fn told_address(
 }
 
 /// A node that has never known a peer has no file.
-pub(super) fn read(
+pub(crate) fn read(
     disk: &dyn Disk,
     dir: &Path,
 ) -> Result<(KnownBoots, Addresses, Recovered), StartError> {

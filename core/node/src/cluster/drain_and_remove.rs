@@ -217,21 +217,10 @@ impl Node {
         self.identity.node.0
     }
 
-    /// The leader of each locally hosted group, as known to the local replica.
-    pub fn leaders(&self) -> BTreeMap<u16, u64> {
-        let groups = self.router.groups.all();
-        let led = groups.filter_map(|group| Some((group.id.0, group.raft()?.leader()?.0)));
-        led.collect()
-    }
-
     /// Raises the cluster version to the newest one that all nodes support. Older builds are
     /// rejected from then on. Returns the new cluster version.
     pub async fn upgrade_cluster(&self) -> Result<ClusterVersion, ClusterError> {
-        let version = upgrade::raise(&self.host, None).await?;
-        if let Err(error) = upgrade::upgrade_feeds(&self.host, self.router.data_groups()?).await {
-            tracing::warn!(%error, "the leader of the group will retry within a minute");
-        }
-        Ok(version)
+        upgrade::raise(&self.host, None).await
     }
 
     /// The cluster version, as far as this node knows.

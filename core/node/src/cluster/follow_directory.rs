@@ -15,11 +15,12 @@ use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::jobs::Job;
 use minikv_cluster::group::cluster_cache::ClusterState;
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_state::cluster_version::{ClusterVersion, VersionRow};
 
 use super::hosting::GroupHost;
 use crate::exclusion::Exclusion;
+use crate::migration;
 use crate::transport::Transport;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -135,20 +136,26 @@ async fn follow(
     if let Some(node) = &node {
         let known_digest = cluster_cache.with(ClusterState::digest);
         let (question, asked) = (
-            ask::What::Directory(peer::Directory { known_digest }),
+            peer_request::What::Directory(peer::Directory { known_digest }),
             clock::now(),
         );
         let answer = transport
             .peers()
             .ask(*node, GroupId::DIRECTORY, question, ANSWER_TIMEOUT);
         if let Ok(reply::What::Directory(known)) = answer.await {
+            if this.is_gateway()
+                && !knows_groups
+                && let Err(error) = migration::check_directory(&host.options, *node, &known)
+            {
+                return exclusion.exclude(error.to_string());
+            }
             cluster_cache.note_clock(*node, known.now_ms, asked);
             cluster_cache.learn_version(ClusterVersion(known.version));
             cluster_cache.learn_drives_revision(known.drives_revision);
             cluster_cache.learn(ClusterState::of_wire(known));
         }
     }
-    transport.tell_network();
+    transport.update_network();
     transport.introduce_to(cluster_cache.with(|known| known.present().collect::<Vec<_>>()));
     if cluster_cache.with(|known| known.is_gone(this)) {
         return exclusion.exclude(format!(

@@ -15,18 +15,17 @@ use minikv_base::env::{clock, random};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::{Credentials, KvError};
 use minikv_cluster::group::{Group, MemberStatus};
-use minikv_cluster::leader::{group_time, key_index};
 use minikv_cluster::shard::router::Router;
 use minikv_proto::{entry as wire, row};
 use minikv_state::apply_result::ApplyResult;
-use minikv_state::cluster_version::{ClusterVersion, KEY_INDEX, TIME_CORRECTIONS};
+use minikv_state::cluster_version::ClusterVersion;
 use minikv_state::entry::Body;
 use minikv_state::read;
 
 use super::hosting::GroupHost;
 use super::{replicas, upgrade};
-use crate::StartError;
 use crate::boot::identity::Identity;
+use crate::{StartError, migration};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -63,12 +62,13 @@ pub(crate) async fn found(host: &Arc<GroupHost>) -> Result<(), StartError> {
     if cluster.is_none() {
         let set = upgrade::set_initial_version(host, &voters).await;
         set.map_err(StartError::group(GroupId::DIRECTORY))?;
-        let version = router.cluster_cache.version();
-        let data = groups.iter().filter(|group| group.id != GroupId::DIRECTORY);
-        let enabled: Vec<_> = data.map(|group| enable_features(group, version)).collect();
-        futures::future::try_join_all(enabled)
-            .await
-            .map_err(failed)?;
+        if router.cluster_cache.version() >= ClusterVersion::OLDEST {
+            let data = groups.iter().filter(|group| group.id != GroupId::DIRECTORY);
+            let created: Vec<_> = data.map(|group| migration::migrate_group(group)).collect();
+            futures::future::try_join_all(created)
+                .await
+                .map_err(failed)?;
+        }
         let root = options.root.clone().unwrap_or_else(draw_credentials);
         let answer = directory
             .propose_idempotent(first_entry(identity, &voters, &root))
@@ -86,17 +86,6 @@ pub(crate) async fn found(host: &Arc<GroupHost>) -> Result<(), StartError> {
         tracing::warn!(%error, "replicas = {wanted} is ignored");
     }
     router.reload_map().await.map_err(failed)
-}
-
-/// Creates the rows that an older store gets in the background after its upgrade.
-async fn enable_features(group: &Group, version: ClusterVersion) -> Result<(), KvError> {
-    if version >= TIME_CORRECTIONS {
-        group_time::enable(group).await?;
-    }
-    if version >= KEY_INDEX {
-        key_index::step(group).await?;
-    }
-    Ok(())
 }
 
 async fn form(group: &Group, voters: &[NodeId], vshards: Vec<u32>) -> Result<(), StartError> {

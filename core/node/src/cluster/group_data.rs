@@ -25,16 +25,16 @@ pub(crate) async fn delete(
     id: GroupId,
     vote: Bytes,
 ) -> Result<(), StartError> {
-    let places = &storage.store.places;
+    let locations = &storage.store.locations;
     let unreadable = StartError::state("places");
     let mut after = None;
     loop {
-        let page = places
+        let page = locations
             .items(after.as_ref(), ITEMS_PER_PAGE)
             .map_err(&unreadable)?;
         for item in &page {
             if item.group() == id {
-                places.remove(item).map_err(&unreadable)?;
+                locations.remove(item).map_err(&unreadable)?;
             }
         }
         match page.last() {

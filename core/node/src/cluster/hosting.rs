@@ -48,9 +48,9 @@ use minikv_cluster::replica::peers::Peers;
 use minikv_cluster::replica::snapshot_receiver::SnapshotDir;
 use minikv_cluster::shard::router::Router;
 use minikv_drives::DriveManager;
-use minikv_proto::backup::{Answer as BackupAnswer, Ask as BackupAsk};
+use minikv_proto::backup::{Answer as BackupAnswer, BackupRequest};
 use minikv_proto::drive;
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_proto::row;
 use minikv_proto::standby::{Compare, Difference};
 use minikv_state::cluster_version::ClusterVersion;
@@ -454,7 +454,7 @@ impl GroupHost {
         let mut why = "there is no other node".to_owned();
         // Query all nodes at once: non-leaders say so, and a dead node causes no delay.
         let asked = nodes.into_iter().map(|node| {
-            let question = ask::What::Members(peer::Members {});
+            let question = peer_request::What::Members(peer::Members {});
             peers.ask(node, group, question, MEMBERS_ANSWER_TIMEOUT)
         });
         let mut asked: FuturesUnordered<_> = asked.collect();
@@ -493,7 +493,7 @@ impl GroupHost {
 
 /// Implemented on a weak reference, because the node owns the transport, which holds this service.
 impl NodeService for Weak<GroupHost> {
-    fn drive(&self, asked: drive::Ask) -> BoxFuture<'_, Result<drive::Answer, HostError>> {
+    fn drive(&self, asked: drive::DriveRequest) -> BoxFuture<'_, Result<drive::Answer, HostError>> {
         let drives = self.drives();
         Box::pin(async move { Ok(drives.ok_or(HostError::NotRunning)?.answer(asked).await) })
     }
@@ -502,7 +502,7 @@ impl NodeService for Weak<GroupHost> {
         self.upgrade()?.drives.get().cloned()
     }
 
-    fn backup(&self, asked: BackupAsk) -> BoxFuture<'_, Result<BackupAnswer, HostError>> {
+    fn backup(&self, asked: BackupRequest) -> BoxFuture<'_, Result<BackupAnswer, HostError>> {
         let host = self.upgrade();
         Box::pin(async move {
             let host = host.ok_or(HostError::Stopping)?;
@@ -536,7 +536,7 @@ impl NodeService for Weak<GroupHost> {
         })
     }
 
-    fn members(&self, group: GroupId) -> BoxFuture<'_, peer::MembersAre> {
+    fn members(&self, group: GroupId) -> BoxFuture<'_, peer::MembersResponse> {
         let host = self.upgrade();
         Box::pin(async move {
             let members = match host {
@@ -544,11 +544,11 @@ impl NodeService for Weak<GroupHost> {
                 None => Err(HostError::Stopping),
             };
             match members {
-                Ok(nodes) => peer::MembersAre {
+                Ok(nodes) => peer::MembersResponse {
                     nodes,
                     refused: String::new(),
                 },
-                Err(error) => peer::MembersAre {
+                Err(error) => peer::MembersResponse {
                     nodes: Vec::new(),
                     refused: error.to_string(),
                 },
@@ -559,12 +559,12 @@ impl NodeService for Weak<GroupHost> {
     fn versions(
         &self,
         asked: peer::Versions,
-    ) -> BoxFuture<'_, Result<peer::VersionsAre, HostError>> {
+    ) -> BoxFuture<'_, Result<peer::VersionsResponse, HostError>> {
         let host = self.upgrade();
         Box::pin(async move {
             let host = host.ok_or(HostError::Stopping)?;
             let newest = upgrade::keep(&host, ClusterVersion(asked.keep)).await?;
-            Ok(peer::VersionsAre { newest: newest.0 })
+            Ok(peer::VersionsResponse { newest: newest.0 })
         })
     }
 

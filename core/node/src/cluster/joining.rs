@@ -20,7 +20,7 @@ use minikv_cluster::group::cluster_cache::{ClusterState, node_state};
 use minikv_cluster::replica::peers::Peers;
 use minikv_cluster::shard::router::Router;
 use minikv_proto::entry as wire;
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_proto::row::{self, NodeState};
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::Body;
@@ -95,7 +95,7 @@ pub(crate) async fn join(
         nodes.sort_unstable();
         nodes.dedup();
         if let Some(node) = nodes.get(turn % nodes.len().max(1)) {
-            let question = ask::What::Join(peer::Join {
+            let question = peer_request::What::Join(peer::Join {
                 node: Some(this.clone()),
             });
             match peers

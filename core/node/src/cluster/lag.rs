@@ -66,7 +66,6 @@ fn gaps(groups: &[GroupOverview], responses: &Responses) -> BTreeMap<(u16, u64),
 
 impl Node {
     /// Like `overview`, but takes about two seconds longer if a replica is behind.
-    #[doc(hidden)]
     pub fn checked_overview(&self) -> BoxFuture<'_, Result<CheckedOverview, KvError>> {
         Box::pin(async move {
             let (overview, responses) = self.overview_and_responses().await?;

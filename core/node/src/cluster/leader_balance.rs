@@ -21,7 +21,7 @@ use minikv_base::jobs::{Job, JobError};
 use minikv_cluster::group::cluster_cache::{ClusterState, node_state};
 use minikv_cluster::leader::balance::{self, Handover, Leadership};
 use minikv_cluster::leader::commit_latency::{CommitLatencies, Speed};
-use minikv_proto::peer::{LeadingAre, Led};
+use minikv_proto::peer::{LeadingResponse, Led};
 use minikv_proto::row::NodeState;
 
 use crate::Node;
@@ -105,7 +105,7 @@ async fn check(node: &Node, histories: &mut BTreeMap<u64, NodeHistory>) -> Resul
     histories.retain(|id, _| reports.iter().any(|(present, _)| present.0 == *id));
     let mut groups = BTreeMap::new();
     for (NodeId(id), report) in reports {
-        let LeadingAre {
+        let LeadingResponse {
             groups: led,
             may_lead,
             started_ms,

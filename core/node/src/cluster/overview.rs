@@ -23,11 +23,10 @@ use minikv_base::env::task::race;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::KvError;
 use minikv_cluster::group::cluster_cache::ClusterState;
-use minikv_proto::peer::{MemberReport, MissingCopies};
-use minikv_proto::row::{self, MemberRole, NodeState};
+use minikv_proto::peer::MemberReport;
+use minikv_proto::row::{MemberRole, NodeState};
 use minikv_state::cluster_version::{ClusterVersion, VersionRow};
 use minikv_state::placement_policy::PlacementPolicy;
-use minikv_state::read;
 
 use super::report::{self, Response};
 use super::{ClusterNode, VersionStatus};
@@ -122,8 +121,8 @@ impl Node {
             // Also query the nodes that have joined since the cache was updated.
             self.request_reports(&known, &mut responses).await;
             let groups = known.placements.keys();
-            let groups = groups.map(|id| self.group_overview(*id, &known, &responses));
-            let groups = join_all(groups).await;
+            let groups = groups.map(|id| summarize_group(*id, &known, &responses));
+            let groups: Vec<_> = groups.collect();
             let nodes = ClusterNode::all(&known).into_iter();
             let nodes =
                 nodes.map(|node| summarize_node(node, &groups, &responses).with_policy(&policy));
@@ -161,7 +160,7 @@ impl Node {
             }
         }
         if cached.placements.is_empty()
-            || summarize_group(GroupId::DIRECTORY, cached, responses, None).quorum
+            || summarize_group(GroupId::DIRECTORY, cached, responses).quorum
         {
             return read.await;
         }
@@ -181,61 +180,10 @@ impl Node {
         let received = join_all(requests).await;
         responses.extend(missing.iter().map(|node| node.0).zip(received));
     }
-
-    async fn group_overview(
-        &self,
-        id: GroupId,
-        known: &ClusterState,
-        responses: &Responses,
-    ) -> GroupOverview {
-        let summary = summarize_group(id, known, responses, None);
-        let leader = summary.leader.and_then(|leader| responses.get(&leader));
-        if !summary.quorum || !matches!(leader, Some(Response::Partial(_))) {
-            return summary;
-        }
-        // The leader runs an older build, so its view has to be read from the group's rows.
-        let read = async {
-            let group = self.router.groups.get(id)?;
-            let rows =
-                group.query(|view| Ok((read::members(view)?, read::missing_copies_by_node(view)?)));
-            rows.await
-        };
-        match clock::timeout(report::TIMEOUT, read).await {
-            Ok(Ok((members, missing))) => summarize_group(
-                id,
-                known,
-                responses,
-                Some(&report_of_rows(members, missing)),
-            ),
-            _ => summary,
-        }
-    }
 }
 
-fn report_of_rows(members: Vec<row::Member>, missing: BTreeMap<u64, u64>) -> MemberReport {
-    let is_settled = members
-        .iter()
-        .all(|member| member.role() == MemberRole::Member);
-    let voters = members.iter().filter(|_| is_settled);
-    let missing = missing.into_iter().filter(|(_, runs)| *runs > 0);
-    MemberReport {
-        settled_voters: voters.map(|member| member.node).collect(),
-        missing_copies: missing
-            .map(|(node, runs)| MissingCopies { node, runs })
-            .collect(),
-        members,
-        ..MemberReport::default()
-    }
-}
-
-/// Combines the reports on one group. `rows` comes from a linearizable read of the group, and takes
-/// precedence over the reports.
-fn summarize_group(
-    id: GroupId,
-    known: &ClusterState,
-    responses: &Responses,
-    rows: Option<&MemberReport>,
-) -> GroupOverview {
+/// Combines the reports on one group.
+fn summarize_group(id: GroupId, known: &ClusterState, responses: &Responses) -> GroupOverview {
     let reports = responses.iter().filter_map(|(node, response)| {
         let mut groups = response.groups().iter();
         Some((
@@ -255,9 +203,7 @@ fn summarize_group(
         .filter(|(_, report)| !report.members.is_empty());
     let newest = complete.max_by_key(|(node, report)| (Some(**node) == leader, report.applied));
     let unknown = MemberReport::default();
-    let view = rows
-        .or(newest.map(|(_, report)| *report))
-        .unwrap_or(&unknown);
+    let view = newest.map_or(&unknown, |(_, report)| *report);
 
     let planned = Vec::from_iter(known.wanted(id).unwrap_or_default());
     let members = view
@@ -375,6 +321,8 @@ impl NodeOverview {
 mod tests {
     use minikv_proto::peer::NodeReport;
 
+    use minikv_proto::row;
+
     use super::*;
 
     const GROUP: GroupId = GroupId(1);
@@ -399,7 +347,9 @@ mod tests {
             group: 1,
             term,
             leader,
-            ..report_of_rows(members.collect(), BTreeMap::new())
+            settled_voters: voters.to_vec(),
+            members: members.collect(),
+            ..MemberReport::default()
         };
         Response::Report(NodeReport {
             groups: vec![report],
@@ -414,7 +364,7 @@ mod tests {
             (2, member(5, 2, &[2, 3, 4])),
             (3, member(5, 2, &[1, 2, 3])),
         ]);
-        let group = summarize_group(GROUP, &planned_on(&[2, 3, 4]), &responses, None);
+        let group = summarize_group(GROUP, &planned_on(&[2, 3, 4]), &responses);
         assert_eq!(
             (group.leader, group.settled, group.quorum),
             (Some(2), true, true)
@@ -426,7 +376,7 @@ mod tests {
     fn group_without_quorum_does_not_name_a_leader_that_is_down() {
         let down = || Response::Down("not connected".to_owned());
         let responses = Responses::from([(1, down()), (2, down()), (3, member(5, 2, &[1, 2, 3]))]);
-        let group = summarize_group(GROUP, &planned_on(&[1, 2, 3]), &responses, None);
+        let group = summarize_group(GROUP, &planned_on(&[1, 2, 3]), &responses);
         assert_eq!((group.leader, group.quorum), (None, false));
     }
 }

@@ -25,7 +25,6 @@ use minikv_cluster::shard::node_health::{self, ClusterHealth, NodeHealth};
 use minikv_cluster::shard::planner::{self, PlacementInputs};
 use minikv_proto::row;
 use minikv_state::apply_result::{ApplyResult, TryAgain};
-use minikv_state::cluster_version;
 use minikv_state::placement_policy::PlacementPolicy;
 
 use super::ClusterError;
@@ -90,12 +89,7 @@ async fn survey(host: &GroupHost, surveys: &mut Surveys) -> Result<(), KvError> 
     }
     let health = health_of(host, &known, &mut surveys.down_since).await;
     let delay = host.options.limits.rebuild_nodes_after;
-    // Builds that cannot read this version send no reports, and would look like nodes that are starting.
-    let policy = if host.router.cluster_cache.version() >= cluster_version::DRIVES {
-        node_health::next_policy(&old, &known, &health, delay)
-    } else {
-        old.clone()
-    };
+    let policy = node_health::next_policy(&old, &known, &health, delay);
     let down_zone = node_health::zone_that_is_down(&known, &health);
     if let Some(zone) = down_zone.filter(|_| !surveys.is_zone_down) {
         tracing::warn!(

@@ -21,7 +21,7 @@ use minikv_cluster::leader::balance::{self, Leadership};
 use minikv_cluster::leader::commit_latency::{CommitLatencies, Speed};
 use minikv_cluster::shard::planner;
 use minikv_proto::control::{Latencies, ReadLatencies, request, response};
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_proto::row::NodeState;
 
 use crate::Node;
@@ -122,7 +122,10 @@ impl Node {
     pub(super) async fn leader_reports(
         &self,
         known: &ClusterState,
-    ) -> (Vec<(NodeId, Option<peer::LeadingAre>)>, CommitLatencies) {
+    ) -> (
+        Vec<(NodeId, Option<peer::LeadingResponse>)>,
+        CommitLatencies,
+    ) {
         let requests = known.present().map(|node| async move {
             (node, join(self.led_by(node), self.latencies_of(node)).await)
         });
@@ -153,14 +156,14 @@ impl Node {
         }
     }
 
-    async fn led_by(&self, node: NodeId) -> Option<peer::LeadingAre> {
+    async fn led_by(&self, node: NodeId) -> Option<peer::LeadingResponse> {
         if node == self.identity.node {
             return Some(balance::led(
                 &self.router.groups,
                 &self.router.cluster_cache,
             ));
         }
-        let question = ask::What::Leading(peer::Leading {});
+        let question = peer_request::What::Leading(peer::Leading {});
         let peers = self.host.peers.as_ref()?;
         match peers
             .ask(node, GroupId::DIRECTORY, question, ANSWER_TIMEOUT)
@@ -182,7 +185,7 @@ impl Node {
         let Some(peers) = &self.host.peers else {
             return false;
         };
-        let question = ask::What::HandOver(peer::HandOver { to: to.0 });
+        let question = peer_request::What::HandOver(peer::HandOver { to: to.0 });
         let timeout = balance::HAND_OVER_TIMEOUT + ANSWER_TIMEOUT;
         let answer = peers
             .ask(NodeId(handover.from), group, question, timeout)

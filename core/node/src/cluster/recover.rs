@@ -32,10 +32,9 @@ use minikv_cluster::raft::types::{decode_vote, entries_of_survivors, vote_in_unu
 use minikv_cluster::repair::member;
 use minikv_cluster::replica::peers::PeerError;
 use minikv_proto::entry as wire;
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_proto::row::{self, NodeState};
 use minikv_state::apply_result::ApplyResult;
-use minikv_state::cluster_version::needed_by;
 use minikv_state::entry::{self, Body};
 use minikv_state::read;
 use minikv_storage::log::EntryPart;
@@ -44,7 +43,7 @@ use super::drain_and_remove::change_state;
 use super::hosting::GroupHost;
 use super::lost_majority::{RecoveryPlan, RecoveryRefused, best_copies, is_majority, list, plan};
 use super::unreadable::{self, COUNT_TIME, UnreadableObjects};
-use super::{HostError, RecoveredGroup, upgrade};
+use super::{HostError, RecoveredGroup};
 use crate::Node;
 use crate::boot::exchange::BootExchange;
 use crate::boot::recovered::Recovered;
@@ -64,7 +63,6 @@ const LAST_ENTRIES: [u64; 3] = [1, 16, 256];
 
 impl Node {
     /// Whether a recovery continued without this node, whose disks may then have writes that the cluster lacks.
-    #[doc(hidden)]
     pub fn was_declared_lost(&self, node: u64) -> bool {
         let transport = self.transport.as_ref();
         transport.is_some_and(|transport| transport.boots().refuses(NodeId(node)))
@@ -112,6 +110,40 @@ impl Node {
             });
             let done = done.await;
             done.unwrap_or_else(|error| Err(RecoveryRefused::Failed(error.to_string())))
+        })
+    }
+
+    /// Makes this node the only member of each group of which it has a usable replica, and returns the
+    /// other groups. The result is no working store, so the node's disk must be a copy in memory.
+    pub fn take_over_own_groups(&self) -> BoxFuture<'_, Result<Vec<GroupId>, RecoveryRefused>> {
+        Box::pin(async move {
+            let (host, this) = (&self.host, self.id());
+            let is_usable = |id: &GroupId| {
+                let group = host.router.groups.find(*id);
+                group.is_some_and(|group| trouble(&group).is_none())
+            };
+            let all = (0..=host.identity.data_groups).map(GroupId);
+            let (usable, missing): (Vec<_>, Vec<_>) = all.partition(is_usable);
+            let entry = wire::GiveUpNodes {
+                members: vec![this],
+                nodes: vec![this],
+                ..wire::GiveUpNodes::default()
+            };
+            let failed = |error: HostError| RecoveryRefused::Failed(error.to_string());
+            let recovered = Recovered {
+                incarnation: boots(host).map_err(failed)?.recovered().incarnation + 1,
+                survivors: [NodeId(this)].into(),
+                next_node: u64::MAX,
+            };
+            let groups = usable.iter().map(|id| take_over_with(id.0, entry.clone()));
+            let request = peer::GoOn {
+                recovered: recovered.to_wire(),
+                groups: groups.collect(),
+            };
+            go_on(host, request).await.map_err(failed)?;
+            // Requests to an unusable replica would wait for a leader.
+            missing.iter().for_each(|id| host.router.groups.remove(*id));
+            Ok(missing)
         })
     }
 }
@@ -173,7 +205,7 @@ async fn plan_for(
             let answer = ask(
                 host,
                 node,
-                ask::What::Survey(request.clone()),
+                peer_request::What::Survey(request.clone()),
                 SURVEY_TIMEOUT,
             );
             async move { (node, answer.await) }
@@ -214,7 +246,7 @@ async fn count_unreadable(
             if node == host.identity.node.0 {
                 return unreadable::count(host, count).await;
             }
-            let request = ask::What::Survey(peer::Survey {
+            let request = peer_request::What::Survey(peer::Survey {
                 lost: Vec::new(),
                 count: Some(count),
             });
@@ -234,7 +266,7 @@ async fn count_unreadable(
 async fn ask(
     host: &GroupHost,
     node: u64,
-    what: ask::What,
+    what: peer_request::What,
     timeout: Duration,
 ) -> Result<reply::What, PeerError> {
     let node = NodeId(node);
@@ -247,7 +279,7 @@ async fn ask(
 /// This node's state for each group, its drives, and which of the lost nodes respond to it.
 pub(crate) async fn survey(host: &Arc<GroupHost>, request: peer::Survey) -> peer::Surveyed {
     let asked = request.lost.iter().map(|node| async move {
-        let question = ask::What::Directory(peer::Directory::default());
+        let question = peer_request::What::Directory(peer::Directory::default());
         let answer = ask(host, *node, question, LOST_TIMEOUT).await;
         answer.is_ok().then_some(*node)
     });
@@ -361,7 +393,7 @@ async fn carry_out(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<(), Hos
             if node == host.identity.node.0 {
                 return go_on(host, asked).await;
             }
-            let answer = ask(host, node, ask::What::GoOn(asked), GO_ON_TIMEOUT);
+            let answer = ask(host, node, peer_request::What::GoOn(asked), GO_ON_TIMEOUT);
             answer.await.map(drop).map_err(HostError::from)
         }
     };
@@ -420,10 +452,6 @@ async fn change_directory(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<
         let removed = change_state(&host.router, *node, NodeState::Gone, true).await;
         removed.map_err(failed)?;
     }
-    // Raise the version only as far as recovery needs: the survivors may be in the middle of a
-    // rolling upgrade.
-    let needed = needed_by(&Body::GiveUpNodes(wire::GiveUpNodes::default()));
-    upgrade::raise(host, Some(needed)).await.map_err(failed)?;
     let directory = host.router.directory()?;
     let known = directory.query(ClusterState::read).await?;
     for one in &plan.groups {
@@ -466,15 +494,6 @@ async fn learn_directory(host: &GroupHost) -> Result<(), HostError> {
 /// Rejects the lost nodes from now on, and takes over these groups.
 pub(crate) async fn go_on(host: &Arc<GroupHost>, asked: peer::GoOn) -> Result<(), HostError> {
     let recovered = Recovered::of_wire(asked.recovered.as_ref());
-    let needed = needed_by(&Body::GiveUpNodes(wire::GiveUpNodes::default()));
-    let newest = upgrade::keep(host, needed).await?;
-    if newest < needed {
-        let why = format!(
-            "node {} runs a minikv that reads cluster version {newest}, and {needed} is needed; start the newer one there",
-            host.identity.node.0
-        );
-        return Err(HostError::NotRecovered(why));
-    }
     // While this is held, no replica is added or removed, and no other attempt takes over a group.
     let _alone = host.listed.lock().await;
     let told = boots(host)?.give_up(&recovered).await;

@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * a report is made from local state, so it needs no majority;
-//! * a node that does not know the request (an older build, or one that is still starting) is not mistaken for one that is down.
+//! * a node that is still starting is not mistaken for one that is down.
 //!
 //! Elsewhere: combining the reports of all nodes (`overview`).
 
@@ -13,7 +13,7 @@ use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::{Group, MemberStatus};
 use minikv_cluster::replica::peers::{PeerError, Peers};
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_proto::row::{self, MemberRole};
 use minikv_state::read;
 
@@ -152,7 +152,7 @@ pub(super) async fn request(host: &GroupHost, node: NodeId) -> Response {
         return Response::Report(of_this_node(host));
     };
     let deadline = clock::now() + TIMEOUT;
-    let request = ask::What::Report(peer::Report {});
+    let request = peer_request::What::Report(peer::Report {});
     match peers.ask(node, GroupId::DIRECTORY, request, TIMEOUT).await {
         Ok(reply::What::Report(report)) => Response::Report(report),
         Err(error) if clock::now() >= deadline => Response::Down(error.why),
@@ -163,22 +163,24 @@ pub(super) async fn request(host: &GroupHost, node: NodeId) -> Response {
     }
 }
 
-/// Asks a node for the leaders of its groups. Uses only requests that every build supports,
-/// including from a gateway.
+/// Asks a node for the leaders of its groups. Uses only requests that a gateway may send.
 async fn request_leaders(
     peers: &dyn Peers,
     node: NodeId,
     deadline: clock::Instant,
 ) -> Result<Vec<peer::MemberReport>, PeerError> {
     let ask = |group, what| peers.ask(node, group, what, deadline.since(clock::now()));
-    let request = ask::What::Directory(peer::Directory::default());
+    let request = peer_request::What::Directory(peer::Directory::default());
     let reply::What::Directory(directory) = ask(GroupId::DIRECTORY, request).await? else {
         return Ok(Vec::new());
     };
     let data_groups = u16::try_from(directory.data_groups).unwrap_or(0);
     let groups = (0..=data_groups).map(|group| {
         // An empty keepalive changes nothing. It fails if the node has no replica of the group.
-        let touched = ask(GroupId(group), ask::What::Touch(peer::Touch::default()));
+        let touched = ask(
+            GroupId(group),
+            peer_request::What::Touch(peer::Touch::default()),
+        );
         async move {
             let Ok(reply::What::Touched(touched)) = touched.await else {
                 return None;

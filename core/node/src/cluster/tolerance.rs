@@ -17,7 +17,6 @@ use crate::Node;
 
 impl Node {
     /// The state of drives and packs, with tolerances that also hold for metadata and loose data.
-    #[doc(hidden)]
     pub fn erasure_overview(&self) -> BoxFuture<'_, Result<ErasureOverview, KvError>> {
         Box::pin(async move {
             if self.host.peers.is_none() {

@@ -17,6 +17,8 @@
 //!   which rereads the version afterward;
 //! * the node that raises the version may stop at any point. The next leader of group 0 resumes the
 //!   upgrade.
+//!
+//! Elsewhere: versions up to `ClusterVersion::OLDEST`, which a store reaches by itself (`migration`).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -28,15 +30,13 @@ use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::jobs::{Job, JobError};
 use minikv_base::types::KvError;
-use minikv_cluster::group::Group;
 use minikv_cluster::group::cluster_cache::{ClusterState, node_state};
-use minikv_cluster::kv::changes::upgrade_feed;
 use minikv_cluster::replica::peers::PeerError;
 use minikv_proto::entry as wire;
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_proto::row::{self, NodeState};
 use minikv_state::apply_result::{ApplyResult, TryAgain};
-use minikv_state::cluster_version::{ClusterVersion, KEY, ORIGINS, TABLE, UNCOVERED, VersionRow};
+use minikv_state::cluster_version::{ClusterVersion, KEY, TABLE, VersionRow};
 use minikv_state::entry::Body;
 use prost::Message;
 
@@ -160,31 +160,8 @@ pub(crate) async fn run(host: Weak<GroupHost>, job: Job) {
         let _ = clock::timeout(CHECK_INTERVAL, cluster_cache.wants_more()).await;
         drop(cluster_cache);
         let Some(host) = host.upgrade() else { return };
-        let looked = look(&host).await.map_err(JobError::transient);
-        let led = host.router.groups.data().filter(|group| group.leads());
-        let upgraded = upgrade_feeds(&host, led.collect()).await;
-        job.report(looked.and(upgraded));
+        job.report(look(&host).await.map_err(JobError::transient));
     }
-}
-
-/// Switches existing change feeds to the format that the cluster version allows. The leader of a group retries what fails.
-pub(super) async fn upgrade_feeds(
-    host: &GroupHost,
-    groups: Vec<Arc<Group>>,
-) -> Result<(), JobError> {
-    if host.router.cluster_cache.version() < UNCOVERED {
-        return Ok(());
-    }
-    let upgrades = groups.iter().map(|group| async move {
-        let upgraded = upgrade_feed(group).await;
-        upgraded.map_err(|error| {
-            JobError::transient(format!(
-                "cannot upgrade the change feed of {}: {error}",
-                group.id
-            ))
-        })
-    });
-    join_all(upgrades).await.into_iter().collect()
 }
 
 /// Commits the version of a cluster that is about to be founded. No node can join meanwhile, so one entry is enough.
@@ -212,10 +189,13 @@ pub(super) async fn set_initial_version(
             Err(error) if founders.len() == 1 => return Err(error),
             // A majority is enough to found a cluster, and the missing founder may run an older build.
             _ if clock::now() >= deadline => {
-                tracing::warn!(
-                    "a founder did not respond, so the cluster starts at version 1; run `minikv cluster upgrade` when it is up"
-                );
-                return Ok(());
+                let oldest = options.oldest_version();
+                if oldest < limit {
+                    tracing::warn!(
+                        "a founder did not respond, so the cluster starts at version {oldest}; run `minikv cluster upgrade` when it is up"
+                    );
+                }
+                break oldest.min(limit);
             }
             _ => clock::sleep(FOUNDERS_RETRY_DELAY).await,
         }
@@ -223,8 +203,7 @@ pub(super) async fn set_initial_version(
     let known = host.router.directory()?.query(VersionRow::read).await?;
     let row = row::ClusterVersion {
         version: version.0,
-        // A founder with an older build would drop the `initial` field when it rewrites the row.
-        initial: if version >= ORIGINS { version.0 } else { 0 },
+        initial: version.0,
         ..row::ClusterVersion::default()
     };
     if version > known.version() && !write(host, row, known.revision).await? {
@@ -241,7 +220,8 @@ async fn look(host: &Arc<GroupHost>) -> Result<(), ClusterError> {
     let cache = &host.router.cluster_cache;
     let directory = host.router.groups.find(GroupId::DIRECTORY);
     // Send no requests and read nothing while this build knows no newer version.
-    if host.options.newest_version <= cache.version() || !directory.is_some_and(|one| one.leads()) {
+    let current = cache.version().max(ClusterVersion::OLDEST);
+    if host.options.newest_version <= current || !directory.is_some_and(|one| one.leads()) {
         return Ok(());
     }
     let (known, nodes) = read(host).await?;
@@ -336,7 +316,7 @@ pub(crate) async fn admit(
     let mut admitted = None;
     loop {
         let (known, _) = read(host).await?;
-        let needed = known.to_join();
+        let needed = known.to_join().max(host.options.oldest_version());
         if needed > kept {
             let newest = version_of(host, node, needed).await?;
             if newest < needed {
@@ -365,7 +345,7 @@ pub(crate) async fn admit(
 
 /// Locks builds that do not support `version` out of this node's disk. Returns the newest version
 /// that this build supports; if that is older than `version`, nothing was changed.
-pub(crate) async fn keep(
+pub(super) async fn keep(
     host: &Arc<GroupHost>,
     version: ClusterVersion,
 ) -> Result<ClusterVersion, HostError> {
@@ -390,7 +370,7 @@ fn is_asked(node: &row::Node) -> bool {
 }
 
 /// The version row in group 0, and the cluster's nodes.
-async fn read(host: &Arc<GroupHost>) -> Result<(VersionRow, Vec<NodeId>), KvError> {
+pub(crate) async fn read(host: &Arc<GroupHost>) -> Result<(VersionRow, Vec<NodeId>), KvError> {
     let directory = host.router.directory()?;
     let read = directory.query(|view| {
         let known = ClusterState::read(view)?;
@@ -402,7 +382,11 @@ async fn read(host: &Arc<GroupHost>) -> Result<(VersionRow, Vec<NodeId>), KvErro
 }
 
 /// Writes the version row. Returns `false` if the row has changed since `revision`.
-async fn write(host: &GroupHost, row: row::ClusterVersion, revision: u64) -> Result<bool, KvError> {
+pub(crate) async fn write(
+    host: &GroupHost,
+    row: row::ClusterVersion,
+    revision: u64,
+) -> Result<bool, KvError> {
     let body = Body::PutOpaque(wire::PutOpaque {
         table: u32::from(TABLE),
         key: Bytes::from_static(KEY),
@@ -430,7 +414,7 @@ async fn version_of(
     let Some(peers) = &host.peers else {
         return Err(failed("this node has no peers").into());
     };
-    let question = ask::What::Versions(peer::Versions { keep: keep.0 });
+    let question = peer_request::What::Versions(peer::Versions { keep: keep.0 });
     let answer = peers.ask(node, GroupId::DIRECTORY, question, ANSWER_TIMEOUT);
     match answer.await? {
         reply::What::Versions(versions) => Ok(ClusterVersion(versions.newest)),
@@ -522,8 +506,11 @@ mod tests {
     use minikv_sim::{SimDisk, run};
 
     use super::*;
-    use crate::cluster_tests::Nodes;
-    use crate::{NodeOptions, StartError, sim_tests};
+    use crate::tests::cluster::Nodes;
+    use crate::tests::simulated;
+    use crate::{NodeOptions, StartError};
+
+    const NEXT: ClusterVersion = ClusterVersion(ClusterVersion::NEWEST.0 + 1);
 
     fn known(version: u32, next: u32, readable: u32, readable_since_ms: u64) -> VersionRow {
         VersionRow {
@@ -567,11 +554,11 @@ mod tests {
     /// There is no other node to query or wait for.
     #[test]
     fn standalone_node_raises_the_version_on_demand() {
-        let (one, two) = (ClusterVersion(1), ClusterVersion(2));
+        let (one, two) = (ClusterVersion::NEWEST, NEXT);
         let options = |newest_version| {
             let mut options = NodeOptions::new("/data");
             options.newest_version = newest_version;
-            options.max_initial_version = Some(ClusterVersion::FIRST);
+            options.max_initial_version = Some(one);
             options.data_groups = 1;
             options.limits.segment_bytes = Some(512 << 10);
             options.limits.overlay_bytes = 1 << 20;
@@ -584,7 +571,7 @@ mod tests {
             clock::sleep(3 * CHECK_INTERVAL).await;
             assert_eq!(node.cluster_version(), one, "nothing needed more");
             node.shutdown(Duration::from_secs(5)).await;
-            for build in [one, two, two] {
+            for build in [one, two] {
                 let node = Node::start(disk.env(), options(build)).await.unwrap();
                 if build == two {
                     assert!(!node.router.cluster_cache.may_write(two));
@@ -601,14 +588,14 @@ mod tests {
     fn build(newest_version: ClusterVersion) -> NodeOptions {
         NodeOptions {
             newest_version,
-            ..sim_tests::options()
+            ..simulated::options()
         }
     }
 
     #[test]
     fn new_store_starts_at_the_newest_version_and_rejects_older_builds() {
         run(2, async {
-            let (disk, newest) = (sim_tests::disk(2), ClusterVersion::NEWEST);
+            let (disk, newest) = (simulated::disk(2), ClusterVersion::NEWEST);
             for _ in 0..2 {
                 let node = Node::start(disk.env(), build(newest)).await.unwrap();
                 assert_eq!(node.version_status().current, newest);
@@ -623,69 +610,55 @@ mod tests {
 
     #[test]
     fn new_cluster_starts_at_the_newest_version_that_all_founders_read() {
-        for third in [ClusterVersion::NEWEST, ClusterVersion(5)] {
+        for third in [NEXT, ClusterVersion::NEWEST] {
             run(3, async move {
                 let set_build = |options: &mut NodeOptions| {
-                    if options.cluster.as_ref().unwrap().ids().1 == 3 {
-                        options.newest_version = third;
-                    }
+                    let is_third = options.cluster.as_ref().unwrap().ids().1 == 3;
+                    options.newest_version = if is_third { third } else { NEXT };
                 };
                 let nodes = Nodes::start(3, 3, |_| {}, set_build).await;
                 for node in 1..=3 {
                     assert_eq!(nodes.node(node).version_status().current, third);
                 }
-                nodes.node(2).kv().feed_now().await.unwrap();
             });
         }
-    }
-
-    async fn feeds_to_upgrade(node: &Node) -> usize {
-        let mut count = 0;
-        for group in node.router.data_groups().unwrap() {
-            let needs_upgrade = group.query(minikv_state::read::feed_needs_upgrade);
-            count += usize::from(needs_upgrade.await.unwrap());
-        }
-        count
     }
 
     #[test]
     fn existing_store_can_roll_back_until_the_operator_upgrades_it() {
         run(4, async {
-            let (disk, old) = (sim_tests::disk(4), ClusterVersion(5));
-            let created_by_old_build = NodeOptions {
-                max_initial_version: Some(ClusterVersion::FIRST),
-                ..build(old)
-            };
-            let node = Node::start(disk.env(), created_by_old_build).await.unwrap();
-            node.shutdown(Duration::from_secs(5)).await;
-            for newest in [ClusterVersion::NEWEST, old] {
+            let (disk, old) = (simulated::disk(4), ClusterVersion::NEWEST);
+            for newest in [old, NEXT, old] {
                 let node = Node::start(disk.env(), build(newest)).await.unwrap();
-                node.kv().feed_now().await.unwrap();
                 clock::sleep(2 * CHECK_INTERVAL).await;
                 let status = node.version_status();
                 assert_eq!((status.current, status.supported), (old, newest));
-                assert!(feeds_to_upgrade(&node).await > 0);
                 node.shutdown(Duration::from_secs(5)).await;
             }
-            let node = Node::start(disk.env(), sim_tests::options()).await.unwrap();
-            assert_eq!(
-                node.upgrade_cluster().await.unwrap(),
-                ClusterVersion::NEWEST
-            );
-            assert_eq!(feeds_to_upgrade(&node).await, 0);
+            let node = Node::start(disk.env(), build(NEXT)).await.unwrap();
+            assert_eq!(node.upgrade_cluster().await.unwrap(), NEXT);
         });
+    }
+
+    /// Three nodes that all support the next version, after they have noticed that.
+    async fn with_a_pending_upgrade() -> Nodes {
+        let upgraded = |options: &mut NodeOptions| {
+            options.newest_version = NEXT;
+            options.max_initial_version = Some(ClusterVersion::NEWEST);
+        };
+        let nodes = Nodes::start(5, 3, |_| {}, upgraded).await;
+        clock::sleep(CHECK_INTERVAL + Duration::from_secs(5)).await;
+        nodes
     }
 
     #[test]
     #[ignore = "slow"]
     fn only_an_older_standby_postpones_the_automatic_upgrade() {
         run(5, async {
-            let old = ClusterVersion(5);
-            let nodes = Nodes::start(5, 3, |_| {}, |new| new.max_initial_version = Some(old)).await;
+            let nodes = with_a_pending_upgrade().await;
             let node = nodes.node(2);
-            clock::sleep(CHECK_INTERVAL + Duration::from_secs(5)).await;
             let planned = node.version_status().automatic_at_ms.unwrap();
-            for (newest, is_postponed) in [(ClusterVersion::NEWEST, false), (old, true)] {
+            for (newest, is_postponed) in [(NEXT, false), (ClusterVersion::NEWEST, true)] {
                 node.postpone_upgrade(newest).await.unwrap();
                 clock::sleep(Duration::from_secs(1)).await;
                 let now_planned = node.version_status().automatic_at_ms.unwrap();
@@ -696,22 +669,17 @@ mod tests {
 
     #[test]
     #[ignore = "slow"]
-    fn pending_upgrade_is_scheduled_and_leaders_upgrade_their_feeds_after_it() {
+    fn pending_upgrade_is_scheduled_until_the_version_is_raised() {
         run(5, async {
-            let old = Some(ClusterVersion(5));
-            let nodes = Nodes::start(5, 3, |_| {}, |new| new.max_initial_version = old).await;
+            let nodes = with_a_pending_upgrade().await;
             let node = nodes.node(2);
-            node.kv().feed_now().await.unwrap();
-            clock::sleep(CHECK_INTERVAL + Duration::from_secs(5)).await;
             let status = node.version_status();
-            assert_eq!(Some(status.current), old);
+            assert_eq!(status.current, ClusterVersion::NEWEST);
             assert!(status.automatic_at_ms > Some(clock::wall_ms() + MAY_RETURN_MS / 2));
-            assert!(feeds_to_upgrade(node).await > 0);
             // As the leader of group 0 does when that time has come.
             raise(&node.host, None).await.unwrap();
-            clock::sleep(CHECK_INTERVAL + Duration::from_secs(5)).await;
+            clock::sleep(Duration::from_secs(5)).await;
             assert_eq!(node.version_status().automatic_at_ms, None);
-            assert_eq!(feeds_to_upgrade(node).await, 0);
         });
     }
 }

@@ -23,11 +23,12 @@ use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_cluster::directory::secrets;
+use minikv_cluster::directory::{secrets, tables};
+use minikv_cluster::kv::SharedTable;
 use minikv_cluster::replica::peers::PeerFailure;
 use minikv_cluster::replica::peers::{PeerError, Peers};
-use minikv_proto::drive::ask::What as DriveAsk;
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::drive::drive_request::What as DriveWhat;
+use minikv_proto::peer::{self, peer_request, reply};
 use minikv_state::cluster_version::ClusterVersion;
 use minikv_state::command::Command;
 use minikv_state::entry::{self, Body};
@@ -84,7 +85,7 @@ pub(super) enum NotServed {
     )]
     Revoked,
     #[error(
-        "this gateway supports cluster version {reads}, but the cluster is at version {needed}; run the same minikv release as the nodes"
+        "this gateway supports cluster version {reads}, but the cluster needs version {needed}; run the same minikv release as the nodes"
     )]
     TooOld {
         reads: ClusterVersion,
@@ -180,7 +181,7 @@ impl Gateways {
         &self,
         from: NodeId,
         group: GroupId,
-        what: &ask::What,
+        what: &peer_request::What,
         needed: ClusterVersion,
     ) -> Result<(), NotServed> {
         self.is_admitted(from, needed)?;
@@ -236,8 +237,8 @@ impl Gateways {
 }
 
 /// Whether this RPC is needed to serve client requests.
-fn serves_clients(group: GroupId, what: &ask::What) -> bool {
-    use ask::What;
+fn serves_clients(group: GroupId, what: &peer_request::What) -> bool {
+    use peer_request::What;
     match what {
         What::Directory(_)
         | What::Report(_)
@@ -248,7 +249,7 @@ fn serves_clients(group: GroupId, what: &ask::What) -> bool {
         | What::FetchPayload(_) => true,
         What::Drive(asked) => matches!(
             asked.what,
-            Some(DriveAsk::Read(_) | DriveAsk::Report(_) | DriveAsk::Survey(_))
+            Some(DriveWhat::Read(_) | DriveWhat::Report(_) | DriveWhat::Survey(_))
         ),
         What::Rows(rows) => group != GroupId::DIRECTORY || !secrets::are_asked_for(rows),
         What::Propose(propose) => {
@@ -263,7 +264,11 @@ fn serves_clients(group: GroupId, what: &ask::What) -> bool {
 /// and operators propose.
 fn is_of_clients(body: &Body) -> bool {
     let body = match Command::decode(body) {
-        Command::Released(Body::PutOpaque(put)) => return identity::is_sign_in(put),
+        Command::Released(Body::PutOpaque(put)) => {
+            // PutBucketReplication claims its destination.
+            let claims = tables::number(SharedTable::Destinations);
+            return identity::is_sign_in(put) || put.table == u32::from(claims);
+        }
         Command::Released(body) => body,
         Command::BucketSnapshot(_) => return true,
         newer => return newer.lease().is_some(),
@@ -318,7 +323,7 @@ pub(super) async fn keep_greeting(
 ) {
     let job = boots.register_job(to);
     while boots.exclusion().is_none() {
-        let question = ask::What::Greet(own.clone());
+        let question = peer_request::What::Greet(own.clone());
         let answer = peers
             .ask(to, GroupId::DIRECTORY, question, ANSWER_TIMEOUT)
             .await;
@@ -363,7 +368,6 @@ impl Node {
 
     /// On a gateway: waits a few seconds at most until every reachable node has accepted it. One node
     /// is enough to read rows, but not the fragments of an object.
-    #[doc(hidden)]
     pub async fn wait_until_accepted(&self) {
         let is_waiting = || {
             let nodes: Vec<NodeId> = self

@@ -31,7 +31,7 @@ fn with_tokens(valid: &[u32], next: u32) -> Gateways {
 fn gateway_is_online_while_it_sends_greetings() {
     run(1, async {
         let (gateways, id) = (with_tokens(&[2], 3), NodeId::of_gateway(2, &[7; 32]));
-        let directory = ask::What::Directory(peer::Directory::default());
+        let directory = peer_request::What::Directory(peer::Directory::default());
         let asks = |needed| gateways.may_ask(id, GroupId(0), &directory, needed);
         assert_eq!(asks(V1), Err(NotServed::NotKnownYet));
         gateways.greeted(id, greet(V1), V1).unwrap();
@@ -69,7 +69,7 @@ fn gateway_with_revoked_token_or_old_build_is_told_to_stop() {
 /// A leaked gateway token must not grant more than gateway privileges.
 #[test]
 fn gateway_cannot_vote_change_the_cluster_or_read_its_ca() {
-    use ask::What;
+    use peer_request::What;
     let directory = GroupId::DIRECTORY;
     let proposes = |body| {
         let of = wire::Entry {
@@ -97,6 +97,8 @@ fn gateway_cannot_vote_change_the_cluster_or_read_its_ca() {
         (identities, "key", false),
         (identities, "", false),
         (identities - 1, "secret", false),
+        (tables::number(SharedTable::Destinations), "bucket", true),
+        (tables::number(SharedTable::Sites), "site", false),
     ] {
         let put = minikv_proto::entry::PutOpaque {
             table: table.into(),

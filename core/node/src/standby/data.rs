@@ -47,7 +47,7 @@ impl Standby {
         report.items += (items.len() - unreadable.len()) as u64;
         let store = &self.storage.store;
         if store
-            .places
+            .locations
             .wait_for_blob_bytes(CHECKPOINT_BYTES)
             .now_or_never()
             .is_some()
@@ -136,7 +136,7 @@ impl Standby {
             index: stage.index,
             term: 0,
         });
-        if let [item @ LogItem::Payload(payload)] = store.places.items(Some(&before), 1)?[..]
+        if let [item @ LogItem::Payload(payload)] = store.locations.items(Some(&before), 1)?[..]
             && let Some(key) = self.references.row_of(&item)?
             && let Some(row) = self.groups[usize::from(payload.group.0)].get(&key)?
             && let Some(content) = read::inline_of_row(&key, row)?

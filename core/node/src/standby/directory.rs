@@ -16,7 +16,7 @@ use minikv_proto::standby::Marker;
 use minikv_storage::engine::Engine;
 use minikv_storage::engine::native::Native;
 use minikv_storage::engine::repair::ScrubPosition;
-use minikv_storage::engine::run_store::IfMissing;
+use minikv_storage::engine::sstable_store::IfMissing;
 
 use super::read_window::ReadWindow;
 use super::references::{self, ReferenceIndex};
@@ -91,7 +91,10 @@ impl Standby {
             scrub_positions: Vec::new(),
             min_pause: round::MIN_PAUSE,
             window: ReadWindow::new(),
-            merging: Some(task::spawn_thread("merge", storage.merger.clone().run())),
+            merging: Some(task::spawn_thread(
+                "merge",
+                storage.merger.clone().run(Default::default()),
+            )),
             _lock: lock,
             options,
             marker,

@@ -106,11 +106,11 @@ impl ReferenceIndex {
         Ok(unreferenced)
     }
 
-    pub fn set_missing(&self, item: &LogItem, is_missing: bool) -> Result<(), EngineError> {
+    pub(crate) fn set_missing(&self, item: &LogItem, is_missing: bool) -> Result<(), EngineError> {
         self.0.write(batch_of(vec![missing(item, is_missing)]))
     }
 
-    pub fn set_round(&self, number: u64) -> Result<(), EngineError> {
+    pub(crate) fn set_round(&self, number: u64) -> Result<(), EngineError> {
         let applied = Some(Bytes::copy_from_slice(&number.to_be_bytes()));
         self.0.write(EngineBatch {
             applied,
@@ -118,7 +118,7 @@ impl ReferenceIndex {
         })
     }
 
-    pub fn is_of_round(&self, number: u64) -> bool {
+    pub(crate) fn is_of_round(&self, number: u64) -> bool {
         self.0
             .applied()
             .is_some_and(|mark| mark[..] == number.to_be_bytes())
@@ -161,7 +161,7 @@ impl Standby {
             {
                 let item = item_of(&dropped.key)?;
                 if self.references.row_of(&item)?.is_none() {
-                    freed += u64::from(self.storage.store.places.remove(&item)?.is_some());
+                    freed += u64::from(self.storage.store.locations.remove(&item)?.is_some());
                 }
             }
             self.end_page().await?;
@@ -170,15 +170,15 @@ impl Standby {
     }
 
     async fn free_all(&self) -> Result<u64, StandbyError> {
-        let (places, mut freed) = (&self.storage.store.places, 0);
-        let mut page = places.items(None, PAGE)?;
+        let (locations, mut freed) = (&self.storage.store.locations, 0);
+        let mut page = locations.items(None, PAGE)?;
         while !page.is_empty() {
             for item in self.references.unreferenced(&page)? {
-                places.remove(&item)?;
+                locations.remove(&item)?;
                 freed += 1;
             }
             self.end_page().await?;
-            page = places.items(page.last(), PAGE)?;
+            page = locations.items(page.last(), PAGE)?;
         }
         Ok(freed)
     }

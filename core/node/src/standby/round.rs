@@ -46,11 +46,6 @@ pub struct RoundReport {
 type OnRound<'a> = dyn FnMut(Result<&RoundReport, &StandbyError>, &StandbyStatus) + Send + 'a;
 
 impl Standby {
-    /// Shortens the minute between rounds, for tests.
-    pub fn set_min_pause(&mut self, pause: Duration) {
-        self.min_pause = pause;
-    }
-
     /// Runs rounds until an error is fatal.
     pub async fn follow(
         &mut self,

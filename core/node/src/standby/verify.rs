@@ -101,7 +101,10 @@ impl Standby {
 
     /// `budget` gives the bytes to read from a store of some size.
     async fn verify_rows(&mut self, budget: fn(u64) -> u64) -> Result<(), StandbyError> {
-        let mut stores = vec![self.storage.store.places.store(), self.references.0.store()];
+        let mut stores = vec![
+            self.storage.store.locations.store(),
+            self.references.0.store(),
+        ];
         stores.extend(self.groups.iter().map(|rows| rows.store()));
         self.scrub_positions
             .resize(stores.len(), ScrubPosition::default());
@@ -149,7 +152,7 @@ impl Standby {
     }
 
     async fn verify_items(&mut self) -> Result<(), StandbyError> {
-        let segments = self.storage.store.places.segments().into_iter();
+        let segments = self.storage.store.locations.segments().into_iter();
         let mut left = step_bytes(
             segments
                 .map(|(_, _, live)| live.bytes + live.items * ITEM_COST)

@@ -14,7 +14,7 @@ use minikv_base::env::transit::Transit;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::replica::peers::{PeerError, PeerFailure, Peers};
 use minikv_proto::control;
-use minikv_proto::peer::{self, ask, message::Content, reply};
+use minikv_proto::peer::{self, message::Content, peer_request, reply};
 use minikv_state::cluster_version::ClusterVersion;
 use tokio::sync::oneshot;
 
@@ -35,7 +35,7 @@ const TRANSFER_PATIENCE: u32 = 4;
 const REFUSED_FOR: Duration = Duration::from_millis(300);
 
 /// The client through which groups send requests to their peers.
-pub(super) struct TransportPeers(pub(super) Arc<Inner>);
+pub(crate) struct TransportPeers(pub(crate) Arc<Inner>);
 
 /// An entry in the table of pending requests; removed when dropped.
 struct PendingRequestGuard<'a> {
@@ -94,12 +94,12 @@ impl Peers for TransportPeers {
         &self,
         to: NodeId,
         group: GroupId,
-        what: ask::What,
+        what: peer_request::What,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<reply::What, PeerError>> {
         let inner = self.0.clone();
         let mut what = what;
-        if let ask::What::Propose(propose) = &mut what {
+        if let peer_request::What::Propose(propose) = &mut what {
             propose.to_boot = inner.boots.newest_known(to);
         }
         Box::pin(async move {
@@ -109,15 +109,17 @@ impl Peers for TransportPeers {
             // A confirmation leads to a promotion, which would end the guard.
             if matches!(
                 what,
-                ask::What::Append(_) | ask::What::Install(_) | ask::What::Confirm(_)
-            ) && inner.replication_guard.holds(to, group)
+                peer_request::What::Append(_)
+                    | peer_request::What::Install(_)
+                    | peer_request::What::Confirm(_)
+            ) && (inner.replication_guard.holds(to, group) || !inner.boots.builds.has_passed(to))
             {
                 return Err(PeerError::other(to, NOT_CONFIRMED));
             }
             if seeks_leader(&what) && inner.has_just_died(to) {
                 return Err(PeerError::other(to, REFUSED));
             }
-            if matches!(what, ask::What::Heartbeat(_)) {
+            if matches!(what, peer_request::What::Heartbeat(_)) {
                 inner.before_heartbeat(to);
             }
             let sample_start = round_trips::is_sample(&what).then(clock::now);
@@ -158,8 +160,8 @@ impl Peers for TransportPeers {
 }
 
 /// Whether a client waits for this request, and can turn to another node.
-fn seeks_leader(what: &ask::What) -> bool {
-    use ask::What::{Propose, ReadIndex, ReadTerms, Rows, Touch};
+fn seeks_leader(what: &peer_request::What) -> bool {
+    use peer_request::What::{Propose, ReadIndex, ReadTerms, Rows, Touch};
     matches!(
         what,
         Propose(_) | ReadIndex(_) | ReadTerms(_) | Rows(_) | Touch(_)
@@ -248,7 +250,7 @@ impl Inner {
         let lane = request.lane();
         let (what, envelope) = request.into_wire();
         let mut message = self.message(number, 0);
-        message.content = Some(Content::Ask(peer::Ask {
+        message.content = Some(Content::Request(peer::PeerRequest {
             group: u32::from(group.0),
             what,
             within_ms: 0,

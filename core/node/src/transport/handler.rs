@@ -9,7 +9,7 @@ use minikv_base::env::net::TrafficClass;
 use minikv_base::env::task;
 use minikv_base::ids::NodeId;
 use minikv_cluster::replica::peers::PeerFailure;
-use minikv_proto::peer::{self, ask, message::Content, reply};
+use minikv_proto::peer::{self, message::Content, peer_request, reply};
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -78,7 +78,7 @@ impl Inner {
         let lane = request.as_ref().map_or(TrafficClass::Log, Request::lane);
         let is_read_only = request.as_ref().is_some_and(Request::is_read_only);
         let idle_groups = match &request {
-            Some(Request::Peer(ask::What::Heartbeat(heartbeat))) => heartbeat.groups.len(),
+            Some(Request::Peer(peer_request::What::Heartbeat(heartbeat))) => heartbeat.groups.len(),
             _ => 0,
         };
         // Pinned here, because the task would otherwise hold a copy for each use.

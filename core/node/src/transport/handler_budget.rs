@@ -12,7 +12,7 @@ use std::sync::Arc;
 use minikv_base::env::memory;
 use minikv_base::env::net::TrafficClass;
 use minikv_proto::control;
-use minikv_proto::peer::ask;
+use minikv_proto::peer::peer_request;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::wire::Request;
@@ -46,8 +46,12 @@ impl HandlerBudget {
         len: usize,
     ) -> Result<Option<OwnedSemaphorePermit>, Busy> {
         let budget = match request {
-            Request::Peer(ask::What::Rows(_)) if request.lane() == TrafficClass::Bulk => &self.bulk,
-            Request::Peer(ask::What::Propose(_) | ask::What::Rows(_)) => &self.other,
+            Request::Peer(peer_request::What::Rows(_)) if request.lane() == TrafficClass::Bulk => {
+                &self.bulk
+            }
+            Request::Peer(peer_request::What::Propose(_) | peer_request::What::Rows(_)) => {
+                &self.other
+            }
             Request::Control(control::request::What::List(_)) => &self.bulk,
             _ if request.transfer().is_some() => &self.bulk,
             _ => return Ok(None),

@@ -53,12 +53,12 @@ use minikv_cluster::group::registry::Registry;
 use minikv_cluster::replica::peers::PeerFailure;
 use minikv_cluster::replica::peers::Peers;
 use minikv_proto::control;
-use minikv_proto::peer::{self, ask, message::Content, reply};
+use minikv_proto::peer::{self, message::Content, peer_request, reply};
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use tokio::sync::oneshot;
 
-use self::client::TransportPeers;
+pub(super) use self::client::TransportPeers;
 use self::deadline::Deadline;
 use self::handler::PeerRequest;
 use self::handler_budget::HandlerBudget;
@@ -164,7 +164,7 @@ impl Transport {
             tasks: Mutex::new(tasks),
             introduced: Mutex::default(),
         };
-        transport.tell_network();
+        transport.update_network();
         transport.introduce_to(peers);
         transport
     }
@@ -224,7 +224,7 @@ impl Transport {
             let mut nodes: BTreeSet<_> = self.inner.last_contact.lock().keys().copied().collect();
             // Their responses name the nodes that joined later.
             self.introduce_to(nodes.iter().copied());
-            self.tell_network();
+            self.update_network();
             nodes.extend(self.inner.boots.known_nodes());
             nodes.retain(|node| self.inner.is_peer(*node));
             nodes
@@ -240,7 +240,7 @@ impl Transport {
     }
 
     /// Passes the peers' addresses and keys to the network layer.
-    pub(super) fn tell_network(&self) {
+    pub(super) fn update_network(&self) {
         let known = self.inner.cluster_cache.known();
         let addresses = self.inner.boots.addresses();
         let mut peers: BTreeMap<u64, KnownPeer> = BTreeMap::new();
@@ -363,13 +363,13 @@ impl Inner {
             {
                 tracing::debug!(from = from.0, "dropped a message from an older boot");
             }
-            Some(Content::Ask(peer::Ask {
-                what: Some(ask::What::Propose(_)),
+            Some(Content::Request(peer::PeerRequest {
+                what: Some(peer_request::What::Propose(_)),
                 ..
             })) if !self.heard.lock().is_new(from, message.boot, message.number) => {
                 tracing::debug!(from = from.0, "dropped a duplicate proposal");
             }
-            Some(Content::Ask(peer::Ask {
+            Some(Content::Request(peer::PeerRequest {
                 group,
                 what,
                 within_ms,
@@ -437,7 +437,7 @@ impl Inner {
         if !gone.is_empty() {
             self.heard.lock().forget(&gone);
         }
-        let needed = self.cluster_cache.version();
+        let needed = self.needed_version();
         let refused = match self.gateways.greeted(from, greet, needed) {
             Ok(()) => String::new(),
             Err(NotServed::NotKnownYet) => {
@@ -475,7 +475,7 @@ impl Inner {
     ) -> Result<Option<Arc<()>>, NotSent> {
         loop {
             let mut is_request = false;
-            if let Some(Content::Ask(ask)) = &mut message.content {
+            if let Some(Content::Request(ask)) = &mut message.content {
                 ask.within_ms = (deadline.left().as_millis() as u64).max(1);
                 is_request = true;
             }
@@ -514,8 +514,8 @@ fn time_left(within_ms: u64) -> Duration {
 fn asks_about_boots(content: &Content) -> bool {
     matches!(
         content,
-        Content::Ask(peer::Ask {
-            what: Some(ask::What::Boot(_)),
+        Content::Request(peer::PeerRequest {
+            what: Some(peer_request::What::Boot(_)),
             ..
         })
     )

@@ -60,7 +60,7 @@ fn queued_request_carries_its_remaining_timeout() {
         let net = Arc::new(Narrow::default());
         let peers = transport(net.clone()).peers();
         let ask = || {
-            let what = ask::What::ReadIndex(peer::ReadIndex {});
+            let what = peer_request::What::ReadIndex(peer::ReadIndex {});
             let timeout = Duration::from_millis(1_000);
             task::spawn(peers.ask(NodeId(2), GroupId(1), what, timeout))
         };
@@ -74,7 +74,7 @@ fn queued_request_carries_its_remaining_timeout() {
         assert_eq!(start.elapsed().as_millis(), 1_000);
         let (lane, message) = net.sent.lock().pop().unwrap();
         assert_eq!(lane, TrafficClass::Urgent);
-        let Some(Content::Ask(ask)) = message.content else {
+        let Some(Content::Request(ask)) = message.content else {
             panic!("{message:?}");
         };
         assert_eq!(ask.within_ms, 600);
@@ -85,14 +85,14 @@ fn queued_request_carries_its_remaining_timeout() {
 fn frame_is_sent_without_a_copy_and_decodes_as_usual() {
     for len in [1, 122, 127, 128, 16_380, 1 << 20] {
         let bytes = Bytes::from(vec![7; len]);
-        let what = Some(ask::What::StoreFrame(peer::StoreFrame {
+        let what = Some(peer_request::What::StoreFrame(peer::StoreFrame {
             name: Some(peer::FrameName::default()),
             bytes: bytes.clone(),
             crc64: 9,
         }));
         let mut message = peer::Message {
             number: 5,
-            content: Some(Content::Ask(peer::Ask {
+            content: Some(Content::Request(peer::PeerRequest {
                 group: 3,
                 what,
                 within_ms: 100,
@@ -112,7 +112,7 @@ fn request_on_a_full_lane_times_out() {
         let net = Arc::new(Narrow::default());
         net.is_full.store(true, Ordering::Relaxed);
         let peers = transport(net.clone()).peers();
-        let what = ask::What::Touch(peer::Touch::default());
+        let what = peer_request::What::Touch(peer::Touch::default());
         let start = clock::now();
         let asked = peers.ask(NodeId(2), GroupId(1), what, Duration::from_secs(3));
         assert!(asked.await.unwrap_err().why.contains("in time"));
@@ -126,7 +126,7 @@ fn gateway_cannot_respond_on_behalf_of_a_node() {
     run(1, async {
         let net = Arc::new(Narrow::default());
         let transport = transport(net.clone());
-        let what = ask::What::ReadIndex(peer::ReadIndex {});
+        let what = peer_request::What::ReadIndex(peer::ReadIndex {});
         let timeout = Duration::from_secs(1);
         let asked = transport.peers().ask(NodeId(2), GroupId(1), what, timeout);
         let asked = task::spawn(asked);
@@ -156,7 +156,7 @@ fn response_to_another_boot_is_ignored() {
     run(1, async {
         let net = Arc::new(Narrow::default());
         let transport = transport(net.clone());
-        let what = ask::What::ReadIndex(peer::ReadIndex {});
+        let what = peer_request::What::ReadIndex(peer::ReadIndex {});
         let timeout = Duration::from_secs(1);
         let asked = task::spawn(transport.peers().ask(NodeId(2), GroupId(1), what, timeout));
         clock::sleep(Duration::from_millis(100)).await;
@@ -184,7 +184,7 @@ fn response_to_another_boot_is_ignored() {
 /// An election must not wait behind object data.
 #[test]
 fn votes_and_heartbeats_never_wait_behind_entries_or_frames() {
-    use ask::What;
+    use peer_request::What;
     let entry = peer::LogEntry::default();
     let entries = peer::Append {
         entries: vec![entry],
@@ -216,7 +216,7 @@ fn short_message_does_not_wait_behind_object_data() {
         let net = Arc::new(Narrow::default());
         let peers = transport(net.clone()).peers();
         for (len, lane) in [(100, TrafficClass::Log), (1 << 20, TrafficClass::Bulk)] {
-            let frame = ask::What::StoreFrame(peer::StoreFrame {
+            let frame = peer_request::What::StoreFrame(peer::StoreFrame {
                 bytes: vec![0; len].into(),
                 ..Default::default()
             });
@@ -240,7 +240,7 @@ fn older_build_sees_a_control_request_as_unsupported() {
         assert_eq!(lane, TrafficClass::Urgent);
         assert!(matches!(
             sent.content,
-            Some(Content::Ask(peer::Ask { what: None, .. }))
+            Some(Content::Request(peer::PeerRequest { what: None, .. }))
         ));
         let what = Some(peer_requests::not_known_here(NodeId(2)));
         let response = peer::Message {
@@ -275,7 +275,7 @@ fn queued_transfer_is_sent_after_an_earlier_one_and_never_after_its_cancellation
                 frame,
                 ..Default::default()
             });
-            let what = ask::What::FetchFrame(peer::FetchFrame { name });
+            let what = peer_request::What::FetchFrame(peer::FetchFrame { name });
             let timeout = Duration::from_secs(2);
             task::spawn(transport.peers().ask(NodeId(2), GroupId(1), what, timeout))
         };
@@ -289,8 +289,8 @@ fn queued_transfer_is_sent_after_an_earlier_one_and_never_after_its_cancellation
         let first = net.sent.lock().drain(..).next().unwrap().1.number;
         respond(&transport, first, reply::What::Fetched(Default::default()));
         clock::sleep(Duration::from_millis(1)).await;
-        let Some(Content::Ask(peer::Ask {
-            what: Some(ask::What::FetchFrame(next)),
+        let Some(Content::Request(peer::PeerRequest {
+            what: Some(peer_request::What::FetchFrame(next)),
             ..
         })) = net.sent.lock().remove(0).1.content
         else {
@@ -305,7 +305,7 @@ fn transfer_is_resent_to_a_busy_peer() {
     run(1, async {
         let net = Arc::new(Narrow::default());
         let transport = transport(net.clone());
-        let what = ask::What::StoreFrame(Default::default());
+        let what = peer_request::What::StoreFrame(Default::default());
         let timeout = Duration::from_secs(2);
         let stored = task::spawn(transport.peers().ask(NodeId(2), GroupId(1), what, timeout));
         let busy = || peer_requests::failed(PeerFailure::Busy.to_wire(NodeId(2)));
@@ -327,7 +327,7 @@ fn node_rejects_transfers_beyond_its_budget_and_still_serves_raft() {
         let request = |number, what| {
             let request = peer::Message {
                 from: 2,
-                content: Some(Content::Ask(peer::Ask {
+                content: Some(Content::Request(peer::PeerRequest {
                     what: Some(what),
                     ..Default::default()
                 })),
@@ -344,14 +344,15 @@ fn node_rejects_transfers_beyond_its_budget_and_still_serves_raft() {
             net.sent.lock().drain(..).filter(is_busy).count()
         };
         net.is_full.store(true, Ordering::Relaxed);
-        (0..512).for_each(|number| request(number, ask::What::FetchFrame(Default::default())));
+        (0..512)
+            .for_each(|number| request(number, peer_request::What::FetchFrame(Default::default())));
         clock::sleep(Duration::from_millis(1)).await;
         net.is_full.store(false, Ordering::Relaxed);
-        request(512, ask::What::FetchFrame(Default::default()));
+        request(512, peer_request::What::FetchFrame(Default::default()));
         assert_eq!(rejected(), 1);
-        request(513, ask::What::Append(Default::default()));
-        request(514, ask::What::Rows(Default::default()));
-        request(515, ask::What::Piece(Default::default()));
+        request(513, peer_request::What::Append(Default::default()));
+        request(514, peer_request::What::Rows(Default::default()));
+        request(515, peer_request::What::Piece(Default::default()));
         clock::sleep(Duration::from_millis(1)).await;
         assert_eq!(net.sent.lock().len(), 3);
         assert_eq!(rejected(), 0);

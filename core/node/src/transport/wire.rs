@@ -4,8 +4,8 @@ use bytes::Bytes;
 use minikv_base::buffers;
 use minikv_base::env::net::{NotSent, TrafficClass};
 use minikv_proto::drive::FragmentFile;
-use minikv_proto::drive::ask::What as DriveAsk;
-use minikv_proto::peer::{self, ask, message::Content, reply};
+use minikv_proto::drive::drive_request::What as DriveWhat;
+use minikv_proto::peer::{self, message::Content, peer_request, reply};
 use minikv_proto::{backup, control};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
@@ -22,21 +22,21 @@ const MAX_SHORT_LOOKUPS: usize = 16;
 
 #[derive(Clone)]
 pub(super) enum Request {
-    Peer(ask::What),
+    Peer(peer_request::What),
     Control(control::request::What),
 }
 
 impl Request {
     /// The request in `message`, of which `what` is already decoded. `None` if it comes from a newer
     /// build.
-    pub(super) fn from_wire(what: Option<ask::What>, message: Bytes) -> Option<Request> {
+    pub(super) fn from_wire(what: Option<peer_request::What>, message: Bytes) -> Option<Request> {
         let control = || control::Envelope::decode(message).ok()?.request?.what;
         what.map(Request::Peer)
             .or_else(|| control().map(Request::Control))
     }
 
-    /// The content of the `peer::Ask`, and the envelope that follows the message.
-    pub(super) fn into_wire(self) -> (Option<ask::What>, Option<Box<control::Envelope>>) {
+    /// The content of the `peer::PeerRequest`, and the envelope that follows the message.
+    pub(super) fn into_wire(self) -> (Option<peer_request::What>, Option<Box<control::Envelope>>) {
         match self {
             Request::Peer(what) => (Some(what), None),
             Request::Control(what) => {
@@ -64,7 +64,11 @@ impl Request {
     pub(super) fn delayed_by(&self) -> TrafficClass {
         match (self, self.lane()) {
             (
-                Request::Peer(ask::What::Append(_) | ask::What::Propose(_) | ask::What::Rows(_)),
+                Request::Peer(
+                    peer_request::What::Append(_)
+                    | peer_request::What::Propose(_)
+                    | peer_request::What::Rows(_),
+                ),
                 lane,
             )
             | (_, lane @ TrafficClass::Bulk) => lane,
@@ -84,18 +88,18 @@ impl Request {
     pub(super) fn transfer(&self) -> Option<Transfer> {
         let drive = |file: &Option<FragmentFile>| file.as_ref().map_or(0, |file| file.drive);
         let (resource, bytes) = match self {
-            Request::Peer(ask::What::StoreFrame(frame)) => {
+            Request::Peer(peer_request::What::StoreFrame(frame)) => {
                 (Resource::FrameWrites, frame.bytes.len())
             }
-            Request::Peer(ask::What::FetchFrame(_)) => (Resource::FrameReads, FRAME_BYTES),
-            Request::Peer(ask::What::FetchPayload(fetch)) => {
+            Request::Peer(peer_request::What::FetchFrame(_)) => (Resource::FrameReads, FRAME_BYTES),
+            Request::Peer(peer_request::What::FetchPayload(fetch)) => {
                 (Resource::PayloadReads, fetch.piece?.len as usize)
             }
-            Request::Peer(ask::What::Drive(asked)) => match asked.what.as_ref()? {
-                DriveAsk::Read(read) => {
+            Request::Peer(peer_request::What::Drive(asked)) => match asked.what.as_ref()? {
+                DriveWhat::Read(read) => {
                     (Resource::DriveReads(drive(&read.file)), read.len as usize)
                 }
-                DriveAsk::Write(piece) => {
+                DriveWhat::Write(piece) => {
                     (Resource::DriveWrites(drive(&piece.file)), piece.bytes.len())
                 }
                 _ => return None,
@@ -158,7 +162,7 @@ pub(super) fn encode(
 ///
 /// The request is encoded twice: without the frame, and then with nothing else. Protobuf merges the two.
 pub(super) fn encode_frame(message: &mut peer::Message) -> Option<(Bytes, Bytes)> {
-    /// The numbers of `StoreFrame.bytes`, `Ask.store_frame` and `Message.ask`.
+    /// The numbers of `StoreFrame.bytes`, `PeerRequest.store_frame` and `Message.request`.
     const FIELDS: [u32; 3] = [2, 20, 8];
     let frame = std::mem::take(frame_in(message)?);
     let mut head = message.encode_to_vec();
@@ -176,8 +180,8 @@ pub(super) fn encode_frame(message: &mut peer::Message) -> Option<(Bytes, Bytes)
 
 fn frame_in(message: &mut peer::Message) -> Option<&mut Bytes> {
     match &mut message.content {
-        Some(Content::Ask(peer::Ask {
-            what: Some(ask::What::StoreFrame(frame)),
+        Some(Content::Request(peer::PeerRequest {
+            what: Some(peer_request::What::StoreFrame(frame)),
             ..
         })) => Some(&mut frame.bytes),
         _ => None,
@@ -190,7 +194,7 @@ pub fn reencode_message(bytes: Bytes) -> Option<Bytes> {
     let mut message = peer::Message::decode(bytes.clone()).ok()?;
     let envelope: Option<Box<control::Envelope>>;
     match message.content.as_mut()? {
-        Content::Ask(peer::Ask { what, .. }) => {
+        Content::Request(peer::PeerRequest { what, .. }) => {
             (*what, envelope) = Request::from_wire(what.take(), bytes)?.into_wire();
         }
         Content::Reply(peer::Reply { what }) => {
@@ -213,8 +217,8 @@ pub(super) fn lane_by_length(lane: TrafficClass, len: usize) -> TrafficClass {
     }
 }
 
-fn lane_of(what: &ask::What) -> TrafficClass {
-    use ask::What;
+fn lane_of(what: &peer_request::What) -> TrafficClass {
+    use peer_request::What;
     match what {
         What::Vote(_) | What::PreVote(_) | What::Transfer(_) => TrafficClass::Urgent,
         What::Boot(_) | What::Greet(_) | What::Report(_) => TrafficClass::Urgent,
@@ -241,27 +245,29 @@ fn lane_of(what: &ask::What) -> TrafficClass {
         }
         What::Drive(asked) => match asked.what {
             Some(
-                DriveAsk::Read(_)
-                | DriveAsk::ReadTrailer(_)
-                | DriveAsk::Write(_)
-                | DriveAsk::List(_),
+                DriveWhat::Read(_)
+                | DriveWhat::ReadTrailer(_)
+                | DriveWhat::Write(_)
+                | DriveWhat::List(_),
             ) => TrafficClass::Bulk,
-            Some(DriveAsk::Report(_)) => TrafficClass::Urgent,
+            Some(DriveWhat::Report(_)) => TrafficClass::Urgent,
             _ => TrafficClass::Log,
         },
-        What::Backup(asked) if matches!(asked.what, Some(backup::ask::What::Read(_))) => {
+        What::Backup(asked)
+            if matches!(asked.what, Some(backup::backup_request::What::Read(_))) =>
+        {
             TrafficClass::Bulk
         }
         _ => TrafficClass::Log,
     }
 }
 
-fn only_looks_up(what: &ask::What) -> bool {
-    use ask::What;
+fn only_looks_up(what: &peer_request::What) -> bool {
+    use peer_request::What;
     if let What::Drive(asked) = what {
         return matches!(
             asked.what,
-            Some(DriveAsk::Read(_) | DriveAsk::ReadTrailer(_))
+            Some(DriveWhat::Read(_) | DriveWhat::ReadTrailer(_))
         );
     }
     matches!(

@@ -180,7 +180,7 @@ impl Node {
                 });
             }
         }
-        for bad in self.store.places.damage() {
+        for bad in self.store.locations.damage() {
             let file = ScrubFinding::File(None, bad.file);
             damaged.entry(file).or_insert(bad.what);
         }
@@ -389,7 +389,7 @@ impl Node {
                 let damage = match group.map(|group| self.router.groups.find(group)) {
                     Some(Some(group)) => group.replica.engine.damage(),
                     Some(None) => return true,
-                    None => self.store.places.damage(),
+                    None => self.store.locations.damage(),
                 };
                 !damage.iter().any(|bad| bad.file == *file)
             }

@@ -173,7 +173,7 @@ mod tests {
 
     use super::*;
     use crate::NodeOptions;
-    use crate::tests::{get, make_bucket, put};
+    use crate::tests::single_node::{get, make_bucket, put};
 
     async fn start(dir: &std::path::Path) -> Arc<Node> {
         let mut options = NodeOptions::new(dir.join("data"));

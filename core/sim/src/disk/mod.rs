@@ -194,7 +194,6 @@ impl SimDisk {
 
     /// Sets whether `try_read_at` stops early, as readv(2) allows with `RWF_NOWAIT`. It then returns in turn: 0,
     /// one byte, the rest of a page, all but one byte, `None`, and everything. This uses no randomness.
-    #[doc(hidden)]
     pub fn set_short_reads(&self, are_short: bool) {
         self.shared.inner.lock().short_reads = are_short.then_some(0);
     }

@@ -143,7 +143,7 @@ pub fn schedules(
 
 impl ApplyContext<'_> {
     /// Whether a snapshot or a schedule prevents deleting the bucket and suspending its versioning.
-    pub fn uses_snapshots(&self, bucket: BucketId) -> Result<bool, Stop> {
+    pub(crate) fn uses_snapshots(&self, bucket: BucketId) -> Result<bool, Stop> {
         Ok(!BucketSnapshots::read(self.ledger.before(), bucket)?.is_empty())
     }
 

@@ -138,24 +138,24 @@ fn lowest_cut(
 impl ApplyContext<'_> {
     /// Rejects the removal of a version that a snapshot shows. It reads the state before this entry,
     /// because no write changes what a snapshot shows.
-    pub fn check_snapshots(
+    pub(crate) fn check_snapshots(
         &mut self,
-        place: &WriteTarget,
+        write_target: &WriteTarget,
         gone: &row::Version,
     ) -> Result<(), Stop> {
-        if place.versioning != row::Versioning::Enabled {
+        if write_target.versioning != row::Versioning::Enabled {
             return Ok(());
         }
         // Without snapshots this must count no operation: the count decides how much of the feed an
         // entry trims, and a replica with an older build must get the same rows.
-        let ids = ids(self.ledger.before(), place.bucket)?;
+        let ids = ids(self.ledger.before(), write_target.bucket)?;
         if ids.is_empty() {
             return Ok(());
         }
         self.ledger.count_operations(CHECK_OPERATIONS);
         let version = VersionAt {
-            bucket: place.bucket,
-            key: &place.key,
+            bucket: write_target.bucket,
+            key: &write_target.key,
             seq: gone.seq,
             is_delete_marker: gone.delete_marker,
         };

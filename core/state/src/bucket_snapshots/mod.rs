@@ -31,7 +31,7 @@ use crate::intent::TxnRef;
 use crate::keys;
 
 impl ApplyContext<'_> {
-    pub fn snapshot_command(&mut self, command: Command) -> Result<Done, Stop> {
+    pub(crate) fn snapshot_command(&mut self, command: Command) -> Result<Done, Stop> {
         let bucket = BucketId(command.bucket);
         match command
             .what
@@ -57,7 +57,7 @@ impl ApplyContext<'_> {
     }
 
     /// Does nothing unless the transaction creates a snapshot.
-    pub fn finish_snapshot(&mut self, txn: TxnId, committed: bool) -> Result<(), Stop> {
+    pub(crate) fn finish_snapshot(&mut self, txn: TxnId, committed: bool) -> Result<(), Stop> {
         let key = keys::snapshot_part(txn);
         let Some(part) = self.ledger.row::<Part>(&key)? else {
             return Ok(());

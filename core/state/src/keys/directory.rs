@@ -59,7 +59,7 @@ pub fn pushes() -> KeyRange {
 }
 
 /// The bucket of a `push` row.
-pub fn parse_push(row_key: &[u8]) -> Option<BucketId> {
+pub(crate) fn parse_push(row_key: &[u8]) -> Option<BucketId> {
     let kind = Key::new(SPACE, PUSH, 0).0;
     Some(BucketId(u64::from_be_bytes(
         row_key.strip_prefix(kind.as_slice())?.try_into().ok()?,
@@ -137,13 +137,13 @@ pub fn placements() -> KeyRange {
 }
 
 /// The group of a `placement` row.
-pub fn parse_placement(row_key: &[u8]) -> Option<GroupId> {
+pub(crate) fn parse_placement(row_key: &[u8]) -> Option<GroupId> {
     let kind = Key::new(SPACE, PLACEMENT, 0).0;
     let group = row_key.strip_prefix(kind.as_slice())?.try_into().ok()?;
     Some(GroupId(u16::from_be_bytes(group)))
 }
 
-pub fn vshard_home(vshard: VShard) -> Bytes {
+pub(crate) fn vshard_home(vshard: VShard) -> Bytes {
     Key::new(SPACE, VSHARD_HOME, 1).u8(vshard.0).done()
 }
 
@@ -170,7 +170,7 @@ pub fn deals() -> KeyRange {
 }
 
 /// The account of a `deal` row (a quota allocation).
-pub fn parse_deal(row_key: &[u8]) -> Option<AccountId> {
+pub(crate) fn parse_deal(row_key: &[u8]) -> Option<AccountId> {
     let kind = Key::new(SPACE, DEAL, 0).0;
     let (kind, id) = row_key.strip_prefix(kind.as_slice())?.split_first()?;
     let id = u64::from_be_bytes(id.try_into().ok()?);

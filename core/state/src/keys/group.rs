@@ -56,7 +56,7 @@ pub fn vshards() -> KeyRange {
 }
 
 /// The shard of a `vshard` row.
-pub fn parse_vshard(row_key: &[u8]) -> Option<VShard> {
+pub(crate) fn parse_vshard(row_key: &[u8]) -> Option<VShard> {
     match group_fields(row_key, VSHARD)? {
         [vshard] => Some(VShard(*vshard)),
         _ => None,
@@ -80,7 +80,7 @@ pub fn missing_copies_of_stage(stage: StageId) -> KeyRange {
     Key::new(SPACE, SHORT, 14).stage(stage).range()
 }
 
-pub fn all_missing_copies() -> KeyRange {
+pub(crate) fn all_missing_copies() -> KeyRange {
     Key::new(SPACE, SHORT, 0).range()
 }
 
@@ -89,19 +89,19 @@ pub fn missing_count(node: u64) -> Bytes {
     Key::new(SPACE, SHORT_OF, 8).u64(node).done()
 }
 
-pub fn missing_counts() -> KeyRange {
+pub(crate) fn missing_counts() -> KeyRange {
     Key::new(SPACE, SHORT_OF, 0).range()
 }
 
 /// The node of a `short of` row.
-pub fn parse_missing_count(row_key: &[u8]) -> Option<u64> {
+pub(crate) fn parse_missing_count(row_key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(
         group_fields(row_key, SHORT_OF)?.try_into().ok()?,
     ))
 }
 
 /// Stage and first chunk of a `short` row.
-pub fn parse_missing_copies(row_key: &[u8]) -> Option<(StageId, u32)> {
+pub(crate) fn parse_missing_copies(row_key: &[u8]) -> Option<(StageId, u32)> {
     let rest = group_fields(row_key, SHORT)?;
     if rest.len() != 18 {
         return None;
@@ -168,7 +168,7 @@ pub fn tenants() -> KeyRange {
 }
 
 /// The id of a `tenant` row.
-pub fn parse_tenant(row_key: &[u8]) -> Option<TenantId> {
+pub(crate) fn parse_tenant(row_key: &[u8]) -> Option<TenantId> {
     Some(TenantId(u64::from_be_bytes(
         group_fields(row_key, TENANT)?.try_into().ok()?,
     )))
@@ -180,7 +180,7 @@ pub fn free(index: u64, ordinal: u32) -> Bytes {
 }
 
 /// The free list in the order of freeing, from the entry at `index` on.
-pub fn frees_from(index: u64) -> KeyRange {
+pub(crate) fn frees_from(index: u64) -> KeyRange {
     let all = Key::new(SPACE, FREE, 0).range();
     KeyRange {
         from: free(index, 0),
@@ -189,12 +189,12 @@ pub fn frees_from(index: u64) -> KeyRange {
 }
 
 /// Index and ordinal of a `free` row.
-pub fn parse_free(row_key: &[u8]) -> Option<(u64, u32)> {
+pub(crate) fn parse_free(row_key: &[u8]) -> Option<(u64, u32)> {
     parse_item(group_fields(row_key, FREE)?)
 }
 
 /// An upload on the free list.
-pub fn free_upload(index: u64, ordinal: u32) -> Bytes {
+pub(crate) fn free_upload(index: u64, ordinal: u32) -> Bytes {
     Key::new(SPACE, FREE_UPLOAD, 12)
         .u64(index)
         .u32(ordinal)
@@ -270,7 +270,7 @@ pub fn change(index: u64, ordinal: u32) -> Bytes {
 }
 
 /// The changes in the order of the log, from this one on.
-pub fn changes_from(index: u64, ordinal: u32) -> KeyRange {
+pub(crate) fn changes_from(index: u64, ordinal: u32) -> KeyRange {
     let all = Key::new(SPACE, CHANGE, 0).range();
     KeyRange {
         from: change(index, ordinal),
@@ -279,7 +279,7 @@ pub fn changes_from(index: u64, ordinal: u32) -> KeyRange {
 }
 
 /// Index and ordinal of a `change` row.
-pub fn parse_change(row_key: &[u8]) -> Option<(u64, u32)> {
+pub(crate) fn parse_change(row_key: &[u8]) -> Option<(u64, u32)> {
     parse_item(group_fields(row_key, CHANGE)?)
 }
 

@@ -72,7 +72,7 @@ pub fn olders_of_key(vshard: VShard, bucket: BucketId, key: &[u8]) -> KeyRange {
 }
 
 /// The older versions of all keys of a bucket that start with `prefix`.
-pub fn olders(vshard: VShard, bucket: BucketId, prefix: &[u8]) -> KeyRange {
+pub(crate) fn olders(vshard: VShard, bucket: BucketId, prefix: &[u8]) -> KeyRange {
     Key::of(vshard, OLDER, prefix.len() + 12)
         .u64(bucket.0)
         .open_key(prefix)
@@ -108,7 +108,7 @@ pub fn stages(vshard: VShard) -> KeyRange {
 }
 
 /// The stage of a `stage` row.
-pub fn parse_stage(row_key: &[u8]) -> Option<StageId> {
+pub(crate) fn parse_stage(row_key: &[u8]) -> Option<StageId> {
     let rest = fields(row_key, STAGE)?;
     if rest.len() != 14 {
         return None;
@@ -138,12 +138,12 @@ pub fn open_uploads(vshard: VShard, bucket: BucketId, prefix: &[u8]) -> KeyRange
 }
 
 /// The open uploads of a shard.
-pub fn all_open_uploads(vshard: VShard) -> KeyRange {
+pub(crate) fn all_open_uploads(vshard: VShard) -> KeyRange {
     Key::of(vshard, OPEN_UPLOAD, 0).range()
 }
 
 /// All open uploads of one key.
-pub fn open_uploads_of_key(vshard: VShard, bucket: BucketId, key: &[u8]) -> KeyRange {
+pub(crate) fn open_uploads_of_key(vshard: VShard, bucket: BucketId, key: &[u8]) -> KeyRange {
     Key::of(vshard, OPEN_UPLOAD, key.len() + 12)
         .u64(bucket.0)
         .key(key)
@@ -183,11 +183,11 @@ pub fn parse_part(row_key: &[u8]) -> Option<(UploadName, u16)> {
 }
 
 /// How many contents refer to the chunks of a stage.
-pub fn share_of_chunks(vshard: VShard, stage: StageId) -> Bytes {
+pub(crate) fn share_of_chunks(vshard: VShard, stage: StageId) -> Bytes {
     Key::of(vshard, SHARE, 15).u8(1).stage(stage).done()
 }
 
 /// How many versions refer to an upload.
-pub fn share_of_upload(vshard: VShard, upload: &UploadName) -> Bytes {
+pub(crate) fn share_of_upload(vshard: VShard, upload: &UploadName) -> Bytes {
     Key::of(vshard, SHARE, 17).u8(2).raw(upload).done()
 }

@@ -29,7 +29,7 @@ pub fn object_rows(vshard: VShard) -> KeyRange {
 }
 
 /// Whether this row describes drives or packs.
-pub fn is_of_packs(row_key: &[u8]) -> bool {
+pub(crate) fn is_of_packs(row_key: &[u8]) -> bool {
     matches!(
         row_key,
         [0, _, PACKING..=LEASE, ..]
@@ -68,7 +68,7 @@ pub fn packs(vshard: VShard) -> KeyRange {
 }
 
 /// The ID of a `pack` row.
-pub fn parse_pack(row_key: &[u8]) -> Option<PackId> {
+pub(crate) fn parse_pack(row_key: &[u8]) -> Option<PackId> {
     pack_id(fields(row_key, PACK)?)
 }
 
@@ -86,7 +86,7 @@ pub fn fragments_on(vshard: VShard, drive: DriveId) -> KeyRange {
 }
 
 /// Pack and slot of a `fragment` row.
-pub fn parse_fragment(row_key: &[u8]) -> Option<(PackId, u8)> {
+pub(crate) fn parse_fragment(row_key: &[u8]) -> Option<(PackId, u8)> {
     let (slot, pack) = fields(row_key, FRAGMENT)?.get(8..)?.split_last()?;
     Some((pack_id(pack)?, *slot))
 }
@@ -95,12 +95,12 @@ pub fn appendable(vshard: VShard, pack: PackId) -> Bytes {
     Key::of(vshard, APPENDABLE, 14).stage(pack.0).done()
 }
 
-pub fn appendables(vshard: VShard) -> KeyRange {
+pub(crate) fn appendables(vshard: VShard) -> KeyRange {
     Key::of(vshard, APPENDABLE, 0).range()
 }
 
 /// The pack of an `appendable` row.
-pub fn parse_appendable(row_key: &[u8]) -> Option<PackId> {
+pub(crate) fn parse_appendable(row_key: &[u8]) -> Option<PackId> {
     pack_id(fields(row_key, APPENDABLE)?)
 }
 
@@ -117,7 +117,7 @@ pub fn superseded(index: u64, ordinal: u32) -> Bytes {
 }
 
 /// The superseded locations, from the entry at `index` on.
-pub fn superseded_from(index: u64) -> KeyRange {
+pub(crate) fn superseded_from(index: u64) -> KeyRange {
     KeyRange {
         from: superseded(index, 0),
         to: Key::new(GROUP_SPACE, SUPERSEDED, 0).range().to,
@@ -125,17 +125,17 @@ pub fn superseded_from(index: u64) -> KeyRange {
 }
 
 /// Index and ordinal of a `superseded` row.
-pub fn parse_superseded(row_key: &[u8]) -> Option<(u64, u32)> {
+pub(crate) fn parse_superseded(row_key: &[u8]) -> Option<(u64, u32)> {
     parse_item(group_fields(row_key, SUPERSEDED)?)
 }
 
 /// The entry from which the `placer` rows are complete.
-pub fn placers_since() -> Bytes {
+pub(crate) fn placers_since() -> Bytes {
     Key::new(GROUP_SPACE, PLACER, 0).done()
 }
 
 /// The process that chose this nonce of a placement. Its tag is the upper half.
-pub fn placer(nonce: u64) -> Bytes {
+pub(crate) fn placer(nonce: u64) -> Bytes {
     let tag = (nonce >> 32) as u32;
     Key::new(GROUP_SPACE, PLACER, 4).u32(tag).done()
 }

@@ -30,7 +30,7 @@ use crate::read::{AppendState, append_state, committed_blocks};
 use crate::write_set::damaged;
 
 /// The most `appendable` rows of one shard.
-pub const MAX_APPENDABLE: usize = 128;
+pub(crate) const MAX_APPENDABLE: usize = 128;
 
 impl ApplyContext<'_> {
     pub(crate) fn change_appendable(&mut self, command: append::Command) -> Result<Done, Stop> {

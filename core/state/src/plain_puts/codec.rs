@@ -11,7 +11,6 @@ use minikv_base::types::preserved::Preserved;
 use minikv_proto::entry as wire;
 
 use super::fields::{FieldReader, FieldWriter};
-use crate::cluster_version::{ClusterVersion, ORIGINS};
 use crate::entry::Entry;
 use crate::transact::MAX_INLINE_PUTS;
 
@@ -78,15 +77,6 @@ impl<'a> PlainEntry<'a> {
         };
         (entry.0.is_empty() && frame.0.len() == payload_len as usize)
             .then_some(PlainEntry { header, puts })
-    }
-
-    /// Like `cluster_version::needed_by`.
-    pub fn needs(&self) -> ClusterVersion {
-        if self.puts.iter().all(|put| put.target.origin.is_empty()) {
-            ClusterVersion::FIRST
-        } else {
-            ORIGINS
-        }
     }
 }
 

@@ -42,7 +42,7 @@ impl<'a> FieldReader<'a> {
 
     /// A length without a tag, and that many bytes.
     #[inline]
-    pub fn delimited(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn delimited(&mut self) -> Option<&'a [u8]> {
         let len = usize::try_from(self.nonzero_varint()?).ok()?;
         self.0.split_off(..len)
     }

@@ -138,12 +138,6 @@ pub fn has_missing_copies(view: &dyn View, stage: StageId) -> Result<bool, Engin
     Ok(first.transpose()?.is_some())
 }
 
-/// Reads a session. A session that has `ended` counts as unknown, because its results are being
-/// deleted.
-pub fn session(view: &dyn View, id: u64) -> Result<Option<row::Session>, EngineError> {
-    row(view, &keys::session(id))
-}
-
 pub fn sessions(view: &dyn View) -> Result<Vec<(u64, row::Session)>, EngineError> {
     rows(view, keys::sessions(), |key, session| {
         Some((keys::parse_session(key)?, session))
@@ -178,24 +172,22 @@ pub fn timer(view: &dyn View, name: row::TimerName) -> Result<Option<row::Timer>
 }
 
 /// Whether new versions in the bucket get a default retention.
-pub fn has_default_retention(view: &dyn View, bucket: BucketId) -> Result<bool, EngineError> {
+pub(crate) fn has_default_retention(
+    view: &dyn View,
+    bucket: BucketId,
+) -> Result<bool, EngineError> {
     let facts = row::<row::Bucket>(view, &keys::bucket(bucket))?.and_then(|row| row.facts);
     Ok(facts.is_some_and(|facts| facts.lock && facts.retention.is_some()))
 }
 
 /// False only if an entry that was planned with this epoch of the bucket cannot meet a lock.
-pub fn may_have_locks(view: &dyn View, bucket: BucketId, epoch: u64) -> Result<bool, EngineError> {
+pub(crate) fn may_have_locks(
+    view: &dyn View,
+    bucket: BucketId,
+    epoch: u64,
+) -> Result<bool, EngineError> {
     let facts = row::<row::Bucket>(view, &keys::bucket(bucket))?.and_then(|row| row.facts);
     Ok(facts.is_none_or(|facts| facts.lock || facts.epoch < epoch))
-}
-
-/// The latest time from which any bucket counts its default retentions.
-pub fn latest_retention_start_ms(view: &dyn View) -> Result<u64, EngineError> {
-    let start = |_: &Bytes, row: row::Bucket| {
-        let exists = row.facts.is_some_and(|facts| !facts.gone);
-        Some(if exists { row.latest_ms } else { 0 })
-    };
-    rows(view, keys::buckets(), start).try_fold(0, |latest, start| Ok(start?.max(latest)))
 }
 
 /// The bucket state, as apply sees it.

@@ -105,7 +105,18 @@ pub fn extents(
     })
 }
 
-/// A pack's row. It has one slot for each fragment of its scheme.
+/// A pack's row. A pack is a container for object data of one shard, stored as erasure-coded fragments. The row has
+/// one slot for each fragment of its scheme. For three objects that were packed together with the scheme 4+2:
+///
+/// ```text
+///   pack, 4 MiB     | a: 2 MiB | b: 1 MiB | c: 1 MiB |     extents: a at 0, b at 2 MiB, c at 3 MiB
+///   slots 0 to 3    data fragments of about 1 MiB each
+///   slots 4 and 5   parity fragments of the same length
+/// ```
+///
+/// Each fragment is a file on a drive, and any four of the six suffice to read the pack. When `b` is deleted and
+/// released, its extent is removed and `row.live` falls to 3 MiB, but the files do not shrink. The space is freed when
+/// the pack is dropped, after `a` and `c` have been deleted too or repacked.
 #[derive(Clone, PartialEq, Debug)]
 pub struct StoredPack {
     pub vshard: VShard,
@@ -115,7 +126,6 @@ pub struct StoredPack {
 }
 
 impl StoredPack {
-    #[doc(hidden)]
     pub fn of_row(vshard: VShard, id: PackId, row: row::Pack) -> Result<StoredPack, Malformed> {
         let layout = PackLayout::of_row(row.layout.as_ref())?;
         if row.slots.len() != layout.scheme.width() {
@@ -160,7 +170,6 @@ impl StoredPack {
     }
 
     /// Whether a slot's file is a copy, which has only the blocks that were committed.
-    #[doc(hidden)]
     pub fn has_moved(&self, slot: usize) -> bool {
         let opened = (self.id.0.incarnation, self.id.0.index);
         self.file(slot)
@@ -219,7 +228,6 @@ impl PackedRun {
     }
 
     /// Whether the pack is long enough to hold the run.
-    #[doc(hidden)]
     pub fn fits(&self) -> bool {
         let len = self.appended().map(|run| run.layout.len);
         let len = len.unwrap_or(self.extent.run.len);
@@ -227,7 +235,6 @@ impl PackedRun {
     }
 
     /// The reads that make up these bytes of the run, in order.
-    #[doc(hidden)]
     pub fn locate(&self, range: Range<u64>) -> impl Iterator<Item = FragmentRange> + Send + use<> {
         let (appended, offset) = (self.appended(), self.extent.offset);
         let in_pack = offset + range.start..offset + range.end;

@@ -12,7 +12,6 @@ use super::golden_cluster::check_bodies;
 use super::pack_helpers::{DROP, NOT_YET, OK, SHARD, STALE, Shard};
 use super::world::sized;
 use crate::apply_result::{ApplyResult, Done};
-use crate::cluster_version::{ClusterVersion, needed_by};
 use crate::command::{self, AppendedFiles, Command, Evidence};
 use crate::entry::{self, Body};
 use crate::keys;
@@ -376,7 +375,6 @@ fn golden_rows_and_entries_of_appendable_packs() {
         ("append_close", command::append(SHARD, What::Close(close))),
     ];
     for (name, body) in &commands {
-        assert_eq!(needed_by(body), ClusterVersion(13));
         let is_lease = Command::decode(body).lease().is_some();
         assert_eq!(is_lease, name.contains("lease"));
     }

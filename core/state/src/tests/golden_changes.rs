@@ -4,7 +4,6 @@ use bytes::Bytes;
 use minikv_proto::{entry as wire, row};
 
 use super::golden::{B, KEY, V, check, check_row, target};
-use crate::cluster_version::{ORIGINS, UNCOVERED, needed_by};
 use crate::entry::{self, Body, Entry};
 use crate::keys;
 
@@ -74,7 +73,6 @@ fn golden_entry_that_records_uncovered_versions() {
         limit: 100_000,
         record_uncovered: true,
     });
-    assert_eq!(needed_by(&body), UNCOVERED);
     let entry = Entry {
         now_ms: 1_700_000_000_123,
         command: None,
@@ -112,7 +110,6 @@ fn golden_rows_and_entry_with_an_origin() {
         target: target().map(|target| wire::Target { origin, ..target }),
         conditions: None,
     });
-    assert_eq!(needed_by(&body), ORIGINS);
     let entry = Entry {
         now_ms: 1_700_000_000_123,
         command: None,

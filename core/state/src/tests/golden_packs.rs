@@ -7,7 +7,6 @@ use minikv_proto::{entry as wire, row};
 use super::golden::{B, KEY, V, check_row, stage_id};
 use super::golden_cluster::check_bodies;
 use super::pack_helpers::{DROP, START, change_packs};
-use crate::cluster_version::{ClusterVersion, needed_by};
 use crate::entry::Body;
 use crate::keys;
 
@@ -173,13 +172,6 @@ fn changes() -> [(&'static str, Body); 10] {
 #[test]
 fn golden_changes_of_packs() {
     check_bodies(changes());
-}
-
-#[test]
-fn every_entry_about_drives_needs_cluster_version_8() {
-    for body in entries().into_iter().chain(changes().map(|(_, body)| body)) {
-        assert_eq!(needed_by(&body), ClusterVersion(8), "{body:?}");
-    }
 }
 
 #[test]

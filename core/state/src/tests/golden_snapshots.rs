@@ -4,7 +4,6 @@ use minikv_proto::bucket_snapshot::{command::What, *};
 
 use super::golden::{B, check_row, txn};
 use super::golden_cluster::check_bodies;
-use crate::cluster_version::{ClusterVersion, needed_by};
 use crate::command::bucket_snapshot;
 use crate::keys;
 
@@ -89,7 +88,6 @@ pub(super) fn commands() -> [(&'static str, What); 5] {
 fn golden_commands_of_bucket_snapshots() {
     for (name, what) in commands() {
         let body = bucket_snapshot(B, what);
-        assert_eq!(needed_by(&body), ClusterVersion(18));
         check_bodies([(name, body)]);
     }
 }

@@ -6,7 +6,6 @@ use minikv_proto::{entry as wire, row};
 
 use super::world::*;
 use crate::apply_result::{ApplyResult, TryAgain};
-use crate::cluster_version::{ClusterVersion, needed_by};
 use crate::entry::Body;
 use crate::{identity, read};
 
@@ -134,16 +133,4 @@ fn revisions_are_not_reused_after_lost_entries() {
         incarnation: 2,
     }));
     assert!(read::identity(&w.rows).unwrap() > 100);
-}
-
-#[test]
-fn suspension_needs_cluster_version_19() {
-    let suspension = Body::PutOpaque(wire::PutOpaque {
-        table: u32::from(identity::TABLE),
-        key: Bytes::from_static(b"t\0\0\0\0\0\0\0\x02"),
-        value: Some(Bytes::from_static(b"{}")),
-        revision: 0,
-    });
-    assert_eq!(needed_by(&suspension), ClusterVersion(19));
-    assert_eq!(needed_by(&put(0, None)), identity::VERSION);
 }

@@ -11,7 +11,6 @@ use super::golden::check_row;
 use super::golden_cluster::check_bodies;
 use super::pack_helpers::{DROP, OK, SHARD, Shard};
 use crate::apply_result::{ApplyResult, Done};
-use crate::cluster_version::{ClusterVersion, needed_by};
 use crate::command;
 use crate::entry::Body;
 use crate::keys;
@@ -199,8 +198,5 @@ fn golden_rows_and_entries_of_cluster_version_14() {
         ("record_placers", recording()),
         ("attach_inline", attaching(pack, runs_of(&s.movable()))),
     ];
-    for (_, body) in &commands {
-        assert_eq!(needed_by(body), ClusterVersion(14));
-    }
     check_bodies(commands);
 }

@@ -15,7 +15,6 @@ use super::model::any_history;
 use super::transactions::{erase, finish, prepare, txn, write};
 use super::world::*;
 use crate::apply_result::{ApplyResult, Done};
-use crate::cluster_version::{ClusterVersion, needed_by};
 use crate::command::build_key_index;
 use crate::entry::Body;
 use crate::intent::TxnState;
@@ -320,7 +319,6 @@ fn golden_rows_and_entries_of_cluster_version_15() {
         complete: false,
     };
     check_row("key_index", keys::key_index(), &progress);
-    assert_eq!(needed_by(&build_key_index()), ClusterVersion(15));
     check_bodies([("build_key_index", build_key_index())]);
 
     let mut w = indexed_world();

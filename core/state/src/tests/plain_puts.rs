@@ -14,7 +14,7 @@ use super::quota_shares::{close_body, credit};
 use super::transactions::{erase, finish, prepare, txn, write};
 use super::world::*;
 use crate::apply::{GroupContext, apply};
-use crate::cluster_version::needed_by;
+use crate::cluster_version::{ClusterVersion, needed_by};
 use crate::entry::{self, Body, Entry};
 use crate::plain_puts::{self, PlainEntry};
 use crate::{command, keys};
@@ -29,15 +29,15 @@ fn encode(entry: &Entry) -> Bytes {
 
 /// Returns whether the fast path has handled the entry.
 fn compare(w: &World, encoded: &Bytes, case: &str) -> bool {
-    let Some(plain) = PlainEntry::parse(encoded) else {
+    if PlainEntry::parse(encoded).is_none() {
         return false;
-    };
+    }
     let decoded = entry::decode(encoded).unwrap();
     let payload = &encoded[decoded.payload.start as usize..];
     let entry = decoded.entry;
     assert_eq!(entry::encode(entry.clone(), payload), encoded, "{case}");
     assert_eq!(
-        plain.needs(),
+        ClusterVersion::OLDEST,
         needed_by(entry.body.as_ref().unwrap()),
         "{case}"
     );

@@ -9,7 +9,6 @@ use minikv_storage::engine::View;
 use super::golden::{B, KEY, V, check, check_row};
 use super::world::World;
 use crate::apply_result::{ApplyResult, Done};
-use crate::cluster_version::{ClusterVersion, needed_by};
 use crate::entry::Body;
 use crate::preserved::{history_start, seq_of_alias};
 use crate::{keys, read};
@@ -32,7 +31,6 @@ fn import(world: &mut World, id: &str, modified_ms: u64) -> ApplyResult {
     if let Body::Put(put) = &mut body {
         put.target.as_mut().unwrap().origin = preserved.followed_by(b"");
     }
-    assert_eq!(needed_by(&body), ClusterVersion(16));
     world.propose(body, id.as_bytes())
 }
 

@@ -14,7 +14,7 @@ use std::path::Path;
 
 use minikv_base::ids::GroupId;
 use minikv_base::types::{Conditions, Versioning};
-use minikv_proto::entry as wire;
+use minikv_proto::{entry as wire, row};
 use prost::Message;
 
 use super::delete_bucket::BucketFixture;
@@ -22,6 +22,7 @@ use super::model::any_history;
 use super::transactions::{absent, erase, finish, prepare, txn, write};
 use super::world::*;
 use crate::apply_result::{ApplyResult, Done};
+use crate::cluster_version::VersionRow;
 use crate::entry::{Body, Entry};
 
 /// A group that keeps its log.
@@ -170,6 +171,37 @@ fn changes_replay_identically() {
             record_uncovered: true,
         }));
         any_history(&mut w, 2, 300);
+        w
+    });
+}
+
+/// The only entry whose effect includes a cluster version.
+#[test]
+fn recovery_of_a_cluster_without_a_version_row_replays_identically() {
+    check("given_up_nodes", GroupId::DIRECTORY, || {
+        let mut w = group(GroupId::DIRECTORY);
+        let node = |id| row::Node {
+            id,
+            weight: 1,
+            ..row::Node::default()
+        };
+        w.done(Body::FoundCluster(wire::FoundCluster {
+            id: vec![7; 16].into(),
+            data_groups: 2,
+            root_access_key: "root".to_owned(),
+            root: Some(row::Credential::default()),
+            first_node: Some(node(1)),
+            other_nodes: (2..=6).map(node).collect(),
+            ..wire::FoundCluster::default()
+        }));
+        for last in (1..=5).rev() {
+            w.done(Body::GiveUpNodes(wire::GiveUpNodes {
+                members: (1..=last).collect(),
+                nodes: (1..=last).collect(),
+                ..wire::GiveUpNodes::default()
+            }));
+            assert_eq!(VersionRow::read(&w.rows).unwrap().row.version, 2);
+        }
         w
     });
 }

@@ -9,7 +9,6 @@ use super::golden_cluster::check_bodies;
 use super::quota_shares::{close_body, credit};
 use super::world::*;
 use crate::apply_result::{ApplyResult, Done, TryAgain};
-use crate::cluster_version::{ClusterVersion, needed_by};
 use crate::command::open_spare_stage;
 use crate::entry::{self, Body};
 use crate::{keys, read};
@@ -84,7 +83,6 @@ fn extension_binds_a_spare_stage_to_its_bucket() {
 
 #[test]
 fn golden_spare_stage() {
-    assert_eq!(needed_by(&open_spare_stage(V)), ClusterVersion(17));
     check_bodies([("open_spare_stage", open_spare_stage(V))]);
     let stage = row::Stage {
         opened_ms: 6,

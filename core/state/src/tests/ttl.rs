@@ -10,7 +10,6 @@ use super::transactions::{finish, prepare, txn};
 use super::ttl_helpers::{for_so_long, last, put, renew};
 use super::world::{World, sized};
 use crate::apply_result::{ApplyResult, Done, TryAgain};
-use crate::cluster_version::{ClusterVersion, TIMERS, needed_by};
 use crate::entry::{self, Body};
 use crate::read;
 use crate::ttl::MAX_TIMED_OUT;
@@ -244,7 +243,6 @@ fn upload_and_copy_get_the_requested_ttl() {
     if let Body::CompleteUpload(complete) = &mut body {
         complete.version.as_mut().unwrap().ttl_ms = SECOND;
     }
-    assert_eq!(needed_by(&body), TIMERS);
     w.done(body);
     let of_upload = last(&w);
     let source = w.get(b, "k").unwrap();
@@ -294,7 +292,6 @@ fn timeout_waits_for_the_transaction_that_holds_the_key() {
         let free = last(&w);
         let t = txn(9);
         let body = prepare(&t, Vec::new(), vec![write(&w, b, "k", "new", 5 * SECOND)]);
-        assert_eq!(needed_by(&body), TIMERS);
         assert!(matches!(
             w.command(session, 1, 1, body, b"new"),
             ApplyResult::Done(_)
@@ -331,7 +328,6 @@ fn every_write_of_a_transaction_has_its_own_ttl() {
         ..wire::TxnPart::default()
     };
     let body = Body::Transact(wire::Transact { part: Some(part) });
-    assert_eq!(needed_by(&body), TIMERS);
     assert!(matches!(w.propose(body, b"data"), ApplyResult::Done(_)));
     let found = ["a", "b", "c"].map(|key| ttl_ms(&w.get(b, key).unwrap()));
     assert_eq!(found, [Some(SECOND), None, Some(3 * SECOND)]);
@@ -367,18 +363,4 @@ fn many_expired_keys_are_removed_in_a_few_entries() {
         ApplyResult::Refused(Refusal::Unsupported(_))
     ));
     w.check();
-}
-
-/// S3 clients are unaffected: their writes do not need a newer cluster version.
-#[test]
-fn only_ttls_need_the_newer_cluster_version() {
-    let w = World::new();
-    let b = BucketId(1);
-    let plain = w.put_body(b, "k", "data", &Conditions::default());
-    assert_eq!(needed_by(&plain), ClusterVersion::FIRST);
-    let Body::Put(mut timed) = plain else {
-        panic!()
-    };
-    timed.version = for_so_long("data", 1);
-    assert_eq!(needed_by(&Body::Put(timed)), TIMERS);
 }

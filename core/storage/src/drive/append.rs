@@ -166,7 +166,6 @@ fn rejected(why: &str) -> DriveError {
     DriveError::Damaged(format!("cannot append to a fragment: {why}"))
 }
 
-#[doc(hidden)]
 impl Drive {
     /// Takes the next piece of a run. After the last piece, the run is durable.
     pub async fn append(&self, piece: AppendPiece) -> Result<(), DriveError> {

@@ -150,14 +150,12 @@ impl Drive {
     }
 
     /// The pool and the disks that held it at the last probe.
-    #[doc(hidden)]
     pub fn backing(&self) -> Backing {
         self.state.backing.lock().clone()
     }
 
     /// What was freed since a write exceeded a quota. The free space does not reflect every quota.
     /// `None`: no quota was exceeded, or it has changed since.
-    #[doc(hidden)]
     pub fn quota_left(&self) -> Option<u64> {
         let (health, mut at_quota) = (self.health(), self.state.at_quota.lock());
         *at_quota = at_quota.filter(|(held, capacity)| {
@@ -167,7 +165,6 @@ impl Drive {
     }
 
     /// The median fsync latency. `None`: there were too few recently.
-    #[doc(hidden)]
     pub fn median_fsync(&self) -> Option<Duration> {
         self.state.fsyncs.median()
     }
@@ -296,7 +293,6 @@ impl Drive {
 
     /// Like `probe`, but uses only what the kernel has in memory, so that a sleeping disk stays asleep.
     /// It detects a drive that was unmounted, wiped or shut down, but not a device that died silently.
-    #[doc(hidden)]
     pub async fn probe_mount(&self) -> Result<(), DriveError> {
         self.measure_space().await?;
         let state = self.state.clone();
@@ -328,7 +324,6 @@ impl Drive {
     }
 
     /// Whether a read of this file has failed since the last call.
-    #[doc(hidden)]
     pub fn take_failed_read(&self, name: &FragmentName) -> bool {
         self.state.suspects.lock().unreadable.remove(name)
     }
@@ -382,7 +377,6 @@ impl Drive {
     }
 
     /// Whether a write is still running after its deadline. Does no I/O.
-    #[doc(hidden)]
     pub fn has_hanging_write(&self) -> bool {
         self.writes.is_busy_for(WRITE_TIMEOUT) && !descriptors::are_exhausted()
     }

@@ -73,7 +73,6 @@ impl PackEncoder {
     }
 
     /// Continues files of `len` bytes that have these checksums. Use it with `encode_next`.
-    #[doc(hidden)]
     pub fn continuing(pack: PackId, layout: PackLayout, len: u64, crc64: &[u64]) -> PackEncoder {
         // The checksum is the inverse of the state.
         let resume = |crc64: &u64| Digest::new_with_init_state(CrcAlgorithm::Crc64Nvme, !crc64);
@@ -95,7 +94,6 @@ impl PackEncoder {
     }
 
     /// Like `encode_stripe`, for a stripe of `len` bytes.
-    #[doc(hidden)]
     pub fn encode_next(
         &mut self,
         source: &mut VecDeque<Bytes>,

@@ -127,7 +127,6 @@ impl Drive {
     }
 
     /// Like `read_blocks`, but may bypass the page cache.
-    #[doc(hidden)]
     pub async fn read_blocks_with(
         &self,
         name: FragmentName,
@@ -200,7 +199,6 @@ impl Drive {
 
     /// Whether a file that is appended to has an intact block at this offset. Works before the drive
     /// is attached.
-    #[doc(hidden)]
     pub async fn has_block_at(&self, name: FragmentName, offset: u64) -> Result<bool, DriveError> {
         let state = self.state.clone();
         self.on_read_thread(Box::pin(async move {
@@ -246,7 +244,6 @@ impl Drive {
 
     /// Like `verify`. A file that was appended to has no trailer, so `committed` gives its layout.
     /// Whatever follows those blocks is ignored.
-    #[doc(hidden)]
     pub async fn verify_file(
         &self,
         name: FragmentName,

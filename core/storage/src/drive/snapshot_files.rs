@@ -58,7 +58,6 @@ impl DriveState {
     }
 }
 
-#[doc(hidden)]
 impl Drive {
     /// Works before the drive is attached.
     pub async fn snapshot_files(&self) -> Result<Vec<(String, u64)>, DriveError> {

@@ -171,13 +171,11 @@ impl Drive {
     }
 
     /// Sets the free space that new files must leave to other users of the file system.
-    #[doc(hidden)]
     pub fn set_min_free(&self, bytes: u64) {
         self.state.uploads.min_free.store(bytes, Ordering::Relaxed);
     }
 
     /// Measures the free space. Unlike a probe, this does not wake a sleeping disk.
-    #[doc(hidden)]
     pub async fn measure_space(&self) -> Result<(), DriveError> {
         self.require_online()?;
         let state = self.state.clone();
@@ -217,7 +215,6 @@ impl Drive {
 
     /// Deletes what was written of an unfinished file, and rejects its later pieces. Does no I/O if
     /// the file is not being written.
-    #[doc(hidden)]
     pub async fn abandon(&self, name: FragmentName) -> Result<(), DriveError> {
         let open = self.state.uploads.open.lock().get(&name).cloned();
         let Some((_, upload)) = open else {

@@ -7,7 +7,7 @@
 //! * a block records its SSTable and its offset, so a misdirected read or write is detected;
 //! * the checksum covers every byte after it.
 //!
-//! Elsewhere: bodies that hold rows (`row_block`), the blocks of an SSTable (`run`, `run_writer`), the
+//! Elsewhere: bodies that hold rows (`row_block`), the blocks of an SSTable (`sstable`, `sstable_writer`), the
 //! byte layout ([runs.md](../../../../docs/internals/formats/runs.md)).
 
 use std::fmt;
@@ -25,14 +25,14 @@ const CHECKED_FROM: usize = 8;
 /// precedes the manifest update, the next SSTable gets the same number while blocks of the earlier
 /// one may still be on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct RunId {
+pub struct SstableId {
     /// Increases within a store.
     pub number: u64,
     /// Random.
     pub nonce: u64,
 }
 
-impl fmt::Display for RunId {
+impl fmt::Display for SstableId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}-{:016x}", self.number, self.nonce)
     }
@@ -79,12 +79,12 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 /// Prepends the header to a body.
-pub fn seal(kind: BlockKind, run: RunId, offset: u64, body: &[u8]) -> Bytes {
+pub fn seal(kind: BlockKind, sstable: SstableId, offset: u64, body: &[u8]) -> Bytes {
     let mut block = Vec::with_capacity(HEADER + body.len());
     block.extend_from_slice(&MAGIC.to_le_bytes());
     block.extend_from_slice(&[0; 4]);
-    block.extend_from_slice(&run.number.to_le_bytes());
-    block.extend_from_slice(&run.nonce.to_le_bytes());
+    block.extend_from_slice(&sstable.number.to_le_bytes());
+    block.extend_from_slice(&sstable.nonce.to_le_bytes());
     block.extend_from_slice(&offset.to_le_bytes());
     block.extend_from_slice(&(body.len() as u32).to_le_bytes());
     block.extend_from_slice(&[kind as u8, 0, 0, 0]);
@@ -95,7 +95,12 @@ pub fn seal(kind: BlockKind, run: RunId, offset: u64, body: &[u8]) -> Bytes {
 }
 
 /// Checks a whole block and returns its body.
-pub fn unseal(kind: BlockKind, run: RunId, offset: u64, block: &Bytes) -> Result<Bytes, BadBlock> {
+pub(crate) fn unseal(
+    kind: BlockKind,
+    sstable: SstableId,
+    offset: u64,
+    block: &Bytes,
+) -> Result<Bytes, BadBlock> {
     let bad = |what: String| Err(BadBlock(format!("block at {offset}: {what}")));
     if block.len() < HEADER {
         return bad(format!("truncated to {} bytes", block.len()));
@@ -107,11 +112,11 @@ pub fn unseal(kind: BlockKind, run: RunId, offset: u64, block: &Bytes) -> Result
     if crc32c(&block[CHECKED_FROM..]) != u32_at(block, 4) {
         return bad("checksum mismatch".into());
     }
-    let owner = RunId {
+    let owner = SstableId {
         number: u64_at(block, 8),
         nonce: u64_at(block, 16),
     };
-    if owner != run || u64_at(block, 24) != offset {
+    if owner != sstable || u64_at(block, 24) != offset {
         return bad(format!(
             "misplaced block: it belongs at offset {} of SSTable {owner}",
             u64_at(block, 24)
@@ -153,7 +158,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    const RUN: RunId = RunId {
+    const RUN: SstableId = SstableId {
         number: 7,
         nonce: 0xfeed,
     };
@@ -179,7 +184,7 @@ mod tests {
         assert!(
             unseal(
                 BlockKind::Data,
-                RunId {
+                SstableId {
                     number: 7,
                     nonce: 0
                 },

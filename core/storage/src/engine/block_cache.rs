@@ -144,7 +144,6 @@ impl BlockCache {
 
     /// Like `new`, but the limit on pinned bytes grows with the memory budget, unless that is small.
     /// The cache itself does not grow, because `forget` scans every slot.
-    #[doc(hidden)]
     pub fn for_node(capacity: usize) -> BlockCache {
         let mut cache = BlockCache::new(capacity);
         if !memory::is_small() {

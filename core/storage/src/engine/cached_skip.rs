@@ -17,20 +17,21 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::block::BadBlock;
 use super::block_cache::CachedBlock;
 use super::row_block::{RowBlock, RowsBuilder, RowsCursor};
-use super::run::Run;
+use super::sstable::Sstable;
 
 /// Longer rows are not cached. Those of the key index are much shorter.
 const MAX_ROW_LEN: usize = 16;
 const ENTRY_BYTES: usize = 1024;
 
 /// The entry's key in the cache. No block has such an offset, and users do not know the seed.
-fn cache_key(run: &Run, key: &[u8]) -> u64 {
-    xxh3_64_with_seed(key, run.meta().crc64) | 1 << 63
+fn cache_key(sstable: &Sstable, key: &[u8]) -> u64 {
+    xxh3_64_with_seed(key, sstable.meta().crc64) | 1 << 63
 }
 
 /// A cursor on the first row after `key`, if an entry begins with that skip.
-pub(super) fn find(run: &Run, key: &[u8]) -> Result<Option<RowsCursor>, BadBlock> {
-    let Some(CachedBlock::Rows(rows)) = run.cache.get(run.file, cache_key(run, key)) else {
+pub(super) fn find(sstable: &Sstable, key: &[u8]) -> Result<Option<RowsCursor>, BadBlock> {
+    let Some(CachedBlock::Rows(rows)) = sstable.cache.get(sstable.file, cache_key(sstable, key))
+    else {
         return Ok(None);
     };
     let mut entry = rows.cursor();
@@ -45,14 +46,19 @@ pub(super) fn follow(entry: &mut RowsCursor, key: &[u8]) -> Result<bool, BadBloc
 
 /// Builds an entry, and caches it when dropped.
 pub(super) struct SkipRecorder {
-    run: Arc<Run>,
+    sstable: Arc<Sstable>,
     cache_key: u64,
     rows: RowsBuilder,
 }
 
 impl SkipRecorder {
     /// Records that a seek of `key` has moved `cursor` to its current row.
-    pub(super) fn add(open: &mut Option<Self>, run: &Arc<Run>, key: &[u8], cursor: &RowsCursor) {
+    pub(super) fn add(
+        open: &mut Option<Self>,
+        sstable: &Arc<Sstable>,
+        key: &[u8],
+        cursor: &RowsCursor,
+    ) {
         let is_long = || cursor.row().is_some_and(|row| row.len() > MAX_ROW_LEN);
         if !cursor.on_row() || cursor.key() == key || is_long() {
             *open = None;
@@ -62,8 +68,8 @@ impl SkipRecorder {
             recorder.rows.len() >= ENTRY_BYTES || key <= recorder.rows.last_key()
         });
         let recorder = open.get_or_insert_with(|| SkipRecorder {
-            run: run.clone(),
-            cache_key: cache_key(run, key),
+            sstable: sstable.clone(),
+            cache_key: cache_key(sstable, key),
             rows: RowsBuilder::default(),
         });
         recorder.rows.add(key, None);
@@ -75,10 +81,11 @@ impl Drop for SkipRecorder {
     fn drop(&mut self) {
         // A copy, because the builder's buffer has spare capacity that the cache would not count.
         match RowBlock::parse(Bytes::copy_from_slice(&self.rows.finish())) {
-            Ok(rows) => self
-                .run
-                .cache
-                .put(self.run.file, self.cache_key, CachedBlock::Rows(rows)),
+            Ok(rows) => {
+                self.sstable
+                    .cache
+                    .put(self.sstable.file, self.cache_key, CachedBlock::Rows(rows))
+            }
             Err(BadBlock(cause)) => tracing::error!(cause, "cannot cache the skips of a scan"),
         }
     }

@@ -1,6 +1,6 @@
 //! Tracks a store's damaged and repaired files.
 //!
-//! With mirror copies, reads are served from the other copy and `RunStore::repair` replaces the
+//! With mirror copies, reads are served from the other copy and `SstableStore::repair` replaces the
 //! damaged file. Without them, the group fetches a checkpoint from another replica. A group with no
 //! other replica becomes read-only.
 

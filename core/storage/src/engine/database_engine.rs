@@ -17,7 +17,7 @@
 //! * a checkpoint captures a single point in time, as in `native`.
 //!
 //! Elsewhere: the readers' view (`database_view`), whether a table is usable at startup (`table`),
-//! checkpoint files (`run_store`).
+//! checkpoint files (`sstable_store`).
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -38,8 +38,8 @@ use super::merge::Merger;
 use super::merge_iterator::{MergeIterator, MergeSource};
 use super::repair::ScrubPosition;
 use super::row::MemtableRow;
-use super::run_set::RunSet;
-use super::run_store::{BytesWritten, RunStore, StoreOptions};
+use super::sstable_set::SstableSet;
+use super::sstable_store::{BytesWritten, SstableStore, StoreOptions};
 use super::table::{Database, DatabaseTable};
 use super::table_directory;
 use super::{
@@ -63,7 +63,7 @@ impl<D> Clone for DatabaseEngine<D> {
 }
 
 struct Inner<D> {
-    store: Arc<RunStore>,
+    store: Arc<SstableStore>,
     database: DatabaseOptions,
     state: RwLock<State<D>>,
     budget: BudgetShare,
@@ -95,7 +95,7 @@ impl<D: Database> DatabaseEngine<D> {
         merger: Arc<Merger>,
         database: DatabaseOptions,
     ) -> Result<DatabaseEngine<D>, EngineError> {
-        let store = RunStore::open(options, StoreKind::Rows).await?;
+        let store = SstableStore::open(options, StoreKind::Rows).await?;
         let set = store.set();
         let table = table_directory::open::<D>(&database, &set)?;
         tracing::debug!(engine = D::NAME, dir = %database.dir.display(), rows = table.rows_loaded(), "database opened");
@@ -115,7 +115,7 @@ impl<D: Database> DatabaseEngine<D> {
         })))
     }
 
-    pub fn store(&self) -> &Arc<RunStore> {
+    pub fn store(&self) -> &Arc<SstableStore> {
         &self.0.store
     }
 
@@ -136,7 +136,7 @@ impl<D: Database> DatabaseEngine<D> {
 }
 
 /// The memtable immediately after a checkpoint.
-fn empty_overlay(set: &RunSet) -> Overlay {
+fn empty_overlay(set: &SstableSet) -> Overlay {
     Overlay {
         applied: set.manifest().applied.clone(),
         digest: set.manifest().digest,
@@ -219,19 +219,19 @@ impl<D: Database> Inner<D> {
         let layers = self.state.read().overlay.layers_up_to(moment.number);
         let fresh = layers.iter().filter(|layer| layer.moment > *covered);
         let sources = fresh.map(|layer| MergeSource::Tree(layer.tree.seek(&[])));
-        let below = !self.store.set().runs().is_empty();
+        let below = !self.store.set().sstables().is_empty();
         let mut rows = MergeIterator::new(sources.collect(), &[], below);
-        let run = self.store.write_run(&mut rows, None).await?;
+        let sstable = self.store.write_sstable(&mut rows, None).await?;
         drop(rows);
         let set = self.store.set();
         let known = set.manifest();
-        if run.is_some() || known.applied != moment.applied || known.digest != moment.digest {
+        if sstable.is_some() || known.applied != moment.applied || known.digest != moment.digest {
             let change = |manifest: &mut EngineManifest| {
-                manifest.runs.splice(0..0, run);
+                manifest.sstables.splice(0..0, sstable);
                 manifest.applied = moment.applied;
                 manifest.digest = moment.digest;
             };
-            self.store.switch(change, RunStore::publish).await?;
+            self.store.switch(change, SstableStore::publish).await?;
         }
         *covered = moment.number;
         drop(layers);
@@ -251,7 +251,7 @@ impl<D: Database> Inner<D> {
         };
         match waiting {
             true => Ok(()),
-            false => table.adopt_merged_runs(&self.store.set()),
+            false => table.adopt_merged_sstables(&self.store.set()),
         }
     }
 
@@ -294,7 +294,7 @@ impl<D: Database> Inner<D> {
     async fn install(&self, prepared: ReceivedCheckpoint) -> Result<CheckpointInfo, EngineError> {
         let mut covered = self.covered.lock().await;
         let mut replaced = None;
-        let publish = |slot: &RwLock<Arc<RunSet>>, set: Arc<RunSet>| {
+        let publish = |slot: &RwLock<Arc<SstableSet>>, set: Arc<SstableSet>| {
             // Readers keep the old table; the next start removes it.
             let table = table_directory::create_next(&self.database, &set).map(Arc::new);
             let _guard = self.writing.lock();

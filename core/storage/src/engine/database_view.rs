@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::memtable::Overlay;
 use super::merge_iterator::MergeIterator;
-use super::run_writer::RowSource;
+use super::sstable_writer::RowSource;
 use super::table::{Database, DatabaseTable};
 use super::{EngineError, RowIter, View};
 
@@ -29,7 +29,7 @@ impl<D: Database> DatabaseView<D> {
     pub(super) fn into_scan(self, from: &[u8], to: &[u8]) -> RowIter<'static> {
         match Layered::begin(self, from, to) {
             Ok(rows) => Box::new(rows),
-            Err(error) => super::run_set::failed(error),
+            Err(error) => super::sstable_set::failed(error),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::run_set::RunSet;
+use super::sstable_set::SstableSet;
 use super::{CheckpointInfo, EngineError, RowIter, View};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,7 +21,7 @@ pub struct ExportedFile {
 
 /// A handle on a durable checkpoint.
 #[derive(Clone)]
-pub struct Export(pub(super) Arc<RunSet>);
+pub struct Export(pub(super) Arc<SstableSet>);
 
 impl Export {
     pub fn info(&self) -> CheckpointInfo {
@@ -35,23 +35,23 @@ impl Export {
 
     /// The files to send, in the order of the manifest.
     pub fn files(&self) -> Vec<ExportedFile> {
-        let file = |run: &super::run::RunMeta| ExportedFile {
-            name: run.file_name(false),
-            len: run.len,
-            crc64: run.crc64,
+        let file = |sstable: &super::sstable::SstableMeta| ExportedFile {
+            name: sstable.file_name(false),
+            len: sstable.len,
+            crc64: sstable.crc64,
         };
-        self.0.manifest().runs.iter().map(file).collect()
+        self.0.manifest().sstables.iter().map(file).collect()
     }
 
     /// Reads whole blocks of a file starting at `at`, which must be a block boundary: about `len`
     /// bytes, but at least one block. Returns nothing at the end of the file.
     pub fn read(&self, file: usize, at: u64, len: usize) -> Result<Bytes, EngineError> {
-        let Some(run) = self.0.runs().get(file) else {
+        let Some(sstable) = self.0.sstables().get(file) else {
             return Ok(Bytes::new());
         };
         let mut gathered = Vec::new();
-        while gathered.len() < len.max(1) && at + (gathered.len() as u64) < run.meta().len {
-            gathered.extend_from_slice(&run.raw_block(at + gathered.len() as u64)?);
+        while gathered.len() < len.max(1) && at + (gathered.len() as u64) < sstable.meta().len {
+            gathered.extend_from_slice(&sstable.raw_block(at + gathered.len() as u64)?);
         }
         Ok(Bytes::from(gathered))
     }

@@ -14,7 +14,7 @@ use minikv_base::env::disk::Open;
 use minikv_base::ids::{ChunkId, GroupId, PayloadId, StageId, VShard};
 use minikv_sim::{self as sim, SimDisk};
 
-use super::block::RunId;
+use super::block::SstableId;
 use super::block_cache::BlockCache;
 use super::budget::OverlayBudget;
 use super::location_index::LocationIndex;
@@ -23,8 +23,8 @@ use super::location_ledger::LocationLedger;
 use super::manifest::{CurrentFile, EngineManifest, StoreKind};
 use super::merge::Merger;
 use super::native::Native;
-use super::run_store::{IfMissing, StoreOptions};
-use super::run_writer::RunWriter;
+use super::sstable_store::{IfMissing, StoreOptions};
+use super::sstable_writer::SstableWriter;
 use super::{Engine, View, digest};
 use crate::log::{CompleteUpTo, LogItem, LogLocation, Position, Stream};
 
@@ -76,7 +76,7 @@ fn rows() -> Rows {
     rows
 }
 
-fn places() -> Vec<(LogItem, LogLocation)> {
+fn locations() -> Vec<(LogItem, LogLocation)> {
     let payload = |index| {
         LogItem::Payload(PayloadId {
             group: GroupId(2),
@@ -97,20 +97,20 @@ fn places() -> Vec<(LogItem, LogLocation)> {
         },
         frame,
     };
-    let place = |stream, segment, offset, len| LogLocation {
+    let location = |stream, segment, offset, len| LogLocation {
         stream,
         position: Position::new(segment, offset),
         len,
     };
     vec![
-        (payload(41), place(Stream::Meta, 1, 4096, 100)),
-        (payload(42), place(Stream::Blob, 2, 8192, 65_536)),
-        (frame(0, 0), place(Stream::Blob, 2, 65_536, 1 << 20)),
-        (frame(1, 3), place(Stream::Blob, 3, 4096, 12)),
+        (payload(41), location(Stream::Meta, 1, 4096, 100)),
+        (payload(42), location(Stream::Blob, 2, 8192, 65_536)),
+        (frame(0, 0), location(Stream::Blob, 2, 65_536, 1 << 20)),
+        (frame(1, 3), location(Stream::Blob, 3, 4096, 12)),
     ]
 }
 
-fn run(id: RunId, rows: &Rows) -> (super::run::RunMeta, Vec<u8>) {
+fn sstable(id: SstableId, rows: &Rows) -> (super::sstable::SstableMeta, Vec<u8>) {
     let disk = SimDisk::new(1);
     disk.plant_dir("/d").unwrap();
     let file = disk
@@ -119,7 +119,7 @@ fn run(id: RunId, rows: &Rows) -> (super::run::RunMeta, Vec<u8>) {
         .open("/d/run".as_ref(), Open::CreateNew)
         .unwrap();
     // The format does not fix the block size. These files use 8 KiB.
-    let mut writer = RunWriter::new(id, vec![file]).with_blocks_of(8 << 10);
+    let mut writer = SstableWriter::new(id, vec![file]).with_blocks_of(8 << 10);
     rows.iter()
         .for_each(|(key, row)| writer.add(key, row.as_deref()));
     let meta = futures::executor::block_on(writer.finish()).unwrap();
@@ -128,8 +128,8 @@ fn run(id: RunId, rows: &Rows) -> (super::run::RunMeta, Vec<u8>) {
 
 fn written() -> Files {
     let rows = rows();
-    let (meta, bytes) = run(
-        RunId {
+    let (meta, bytes) = sstable(
+        SstableId {
             number: 1,
             nonce: 0xc0ffee01,
         },
@@ -140,32 +140,34 @@ fn written() -> Files {
     };
     let manifest = EngineManifest {
         generation: 3,
-        next_run: 2,
+        next_sstable: 2,
         applied: Some(Bytes::from_static(b"applied mark")),
         digest: rows.iter().fold(0, hash),
-        runs: vec![meta.clone()],
+        sstables: vec![meta.clone()],
         ..EngineManifest::empty(StoreKind::Rows)
     };
     let mut files = vec![(meta.file_name(false), bytes)];
     files.extend(manifest_files(&manifest, ""));
 
     let mut ledger = LocationLedger::default();
-    places().iter().for_each(|(_, place)| ledger.add(*place));
+    locations()
+        .iter()
+        .for_each(|(_, location)| ledger.add(*location));
     ledger.advance(CompleteUpTo {
         meta: Position::new(1, 8192),
         blob: Position::new(3, 8192),
     });
-    let rows = places()
+    let rows = locations()
         .iter()
-        .map(|(item, place)| {
+        .map(|(item, location)| {
             (
                 LocationKey::of(item).bytes().to_vec(),
-                Some(place.encode().to_vec()),
+                Some(location.encode().to_vec()),
             )
         })
         .collect();
-    let (meta, bytes) = run(
-        RunId {
+    let (meta, bytes) = sstable(
+        SstableId {
             number: 2,
             nonce: 0xc0ffee02,
         },
@@ -173,9 +175,9 @@ fn written() -> Files {
     );
     let manifest = EngineManifest {
         generation: 4,
-        next_run: 3,
+        next_sstable: 3,
         extra: ledger.encode(),
-        runs: vec![meta.clone()],
+        sstables: vec![meta.clone()],
         ..EngineManifest::empty(StoreKind::Places)
     };
     files.push((meta.file_name(false), bytes));
@@ -258,8 +260,8 @@ fn reader_reads_the_golden_bytes() {
         let table = LocationIndex::open(options(&GOLDEN[3..]), budget, merger)
             .await
             .unwrap();
-        for (item, place) in places() {
-            assert_eq!(table.get(&item).unwrap(), Some(place));
+        for (item, location) in locations() {
+            assert_eq!(table.get(&item).unwrap(), Some(location));
         }
         assert_eq!(
             table.complete(),

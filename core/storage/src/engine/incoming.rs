@@ -18,9 +18,9 @@ use super::block_cache::BlockCache;
 use super::damage::{DamageList, damaged};
 use super::export::Export;
 use super::manifest::{EngineManifest, StoreKind};
-use super::run::Run;
-use super::run_set::RunSet;
-use super::run_store::{RunStore, io_error};
+use super::sstable::Sstable;
+use super::sstable_set::SstableSet;
+use super::sstable_store::{SstableStore, io_error};
 
 /// A checkpoint that is being received.
 pub struct IncomingCheckpoint {
@@ -52,7 +52,11 @@ impl IncomingCheckpoint {
             return Err(damaged("received manifest", "does not hold a group's rows"));
         }
         // This store numbers its own SSTables from the highest received one.
-        if manifest.runs.iter().any(|run| run.id.number > u64::MAX / 2) {
+        if manifest
+            .sstables
+            .iter()
+            .any(|sstable| sstable.id.number > u64::MAX / 2)
+        {
             let what = "the number of an SSTable is out of range";
             return Err(damaged("received manifest", what));
         }
@@ -65,12 +69,16 @@ impl IncomingCheckpoint {
             disk.remove(&left.path)
                 .map_err(io_error("empty the directory of a checkpoint"))?;
         }
-        let create = |run: &super::run::RunMeta| {
-            let name = run.file_name(false);
+        let create = |sstable: &super::sstable::SstableMeta| {
+            let name = sstable.file_name(false);
             disk.open(&dir.join(&name), Open::CreateNew)
                 .map_err(io_error(format!("create {name}")))
         };
-        let files = manifest.runs.iter().map(create).collect::<Result<_, _>>()?;
+        let files = manifest
+            .sstables
+            .iter()
+            .map(create)
+            .collect::<Result<_, _>>()?;
         Ok(IncomingCheckpoint {
             disk,
             dir,
@@ -85,7 +93,7 @@ impl IncomingCheckpoint {
             .files
             .get(file)
             .ok_or_else(|| damaged("received file", "the manifest has no such file"))?;
-        if at.saturating_add(bytes.len() as u64) > self.manifest.runs[file].len {
+        if at.saturating_add(bytes.len() as u64) > self.manifest.sstables[file].len {
             return Err(damaged(
                 "received file",
                 "it is longer than in the manifest",
@@ -96,11 +104,6 @@ impl IncomingCheckpoint {
             .write_at(&parts, at)
             .await
             .map_err(io_error("write a received checkpoint"))
-    }
-
-    /// Lengths of the files, in the order of the manifest.
-    pub fn files(&self) -> impl Iterator<Item = u64> + '_ {
-        self.manifest.runs.iter().map(|run| run.len)
     }
 
     /// Makes all files durable and reads them back. With `twins`, also writes a mirror copy of each
@@ -118,7 +121,7 @@ impl IncomingCheckpoint {
                 .map_err(io_error("sync a received checkpoint"))?;
         }
         drop(files);
-        for meta in &manifest.runs {
+        for meta in &manifest.sstables {
             check(&disk, &dir, meta.clone())?;
             if twins {
                 copy(&*disk, &dir, &meta.file_name(false), &meta.file_name(true)).await?;
@@ -136,9 +139,13 @@ impl IncomingCheckpoint {
     }
 }
 
-fn check(disk: &Arc<dyn Disk>, dir: &Path, meta: super::run::RunMeta) -> Result<(), EngineError> {
+fn check(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    meta: super::sstable::SstableMeta,
+) -> Result<(), EngineError> {
     let name = meta.file_name(false);
-    let run = Run::open(
+    let sstable = Sstable::open(
         &**disk,
         dir,
         meta,
@@ -146,16 +153,16 @@ fn check(disk: &Arc<dyn Disk>, dir: &Path, meta: super::run::RunMeta) -> Result<
         Arc::new(BlockCache::new(0)),
         Arc::new(DamageList::default()),
     );
-    if let Some(what) = run.broken() {
+    if let Some(what) = sstable.broken() {
         return Err(damaged(name, what));
     }
     let (mut at, mut crc) = (0, Digest::new(CrcAlgorithm::Crc64Nvme));
-    while at < run.meta().len {
-        let block = run.raw_block(at)?;
+    while at < sstable.meta().len {
+        let block = sstable.raw_block(at)?;
         crc.update(&block);
         at += block.len() as u64;
     }
-    if crc.finalize() != run.meta().crc64 {
+    if crc.finalize() != sstable.meta().crc64 {
         return Err(damaged(
             name,
             "its blocks are valid, but its checksum does not match the manifest",
@@ -171,8 +178,8 @@ impl ReceivedCheckpoint {
 
     /// The checkpoint's rows, readable before it is installed.
     pub fn rows(&self) -> Export {
-        let open = |meta: &super::run::RunMeta| {
-            Arc::new(Run::open(
+        let open = |meta: &super::sstable::SstableMeta| {
+            Arc::new(Sstable::open(
                 &*self.disk,
                 &self.dir,
                 meta.clone(),
@@ -181,9 +188,9 @@ impl ReceivedCheckpoint {
                 Arc::new(DamageList::default()),
             ))
         };
-        Export(Arc::new(RunSet {
+        Export(Arc::new(SstableSet {
             manifest: self.manifest.clone(),
-            runs: self.manifest.runs.iter().map(open).collect(),
+            sstables: self.manifest.sstables.iter().map(open).collect(),
         }))
     }
 }
@@ -208,13 +215,13 @@ async fn copy(disk: &dyn Disk, dir: &Path, from: &str, to: &str) -> Result<(), E
     target.sync_data().await.map_err(step())
 }
 
-impl RunStore {
+impl SstableStore {
     /// Moves the files into the store and switches to them. For `publish`, see
-    /// [`RunStore::switch`].
+    /// [`SstableStore::switch`].
     pub(super) async fn install(
         &self,
         prepared: ReceivedCheckpoint,
-        publish: impl FnOnce(&parking_lot::RwLock<Arc<RunSet>>, Arc<RunSet>),
+        publish: impl FnOnce(&parking_lot::RwLock<Arc<SstableSet>>, Arc<SstableSet>),
     ) -> Result<(), EngineError> {
         let _guard = self.rewriting.lock().await;
         let ReceivedCheckpoint {
@@ -228,8 +235,8 @@ impl RunStore {
             return Err(EngineError::GivenUp(what.to_owned()));
         }
         let copies: &[bool] = if self.twins { &[false, true] } else { &[false] };
-        for run in &manifest.runs {
-            for name in copies.iter().map(|twin| run.file_name(*twin)) {
+        for sstable in &manifest.sstables {
+            for name in copies.iter().map(|twin| sstable.file_name(*twin)) {
                 disk.rename(&dir.join(&name), &self.dir.join(&name))
                     .map_err(io_error(format!("move {name} into the store")))?;
             }
@@ -237,22 +244,24 @@ impl RunStore {
         self.sync_dir().await?;
         let change = |own: &mut EngineManifest| {
             let newest = manifest
-                .runs
+                .sstables
                 .iter()
-                .map(|run| run.id.number + 1)
+                .map(|sstable| sstable.id.number + 1)
                 .max()
                 .unwrap_or(0);
-            own.next_run = own.next_run.max(newest);
+            own.next_sstable = own.next_sstable.max(newest);
             own.applied = manifest.applied;
             own.digest = manifest.digest;
             own.extra = manifest.extra;
-            own.runs = manifest.runs;
+            own.sstables = manifest.sstables;
         };
         let set = self.switch(change, publish).await?;
         // The install may have replaced a damaged file of the same SSTable.
-        for run in set.runs() {
-            self.damage_list.note_repaired(&run.meta().file_name(false));
-            self.damage_list.note_repaired(&run.meta().file_name(true));
+        for sstable in set.sstables() {
+            self.damage_list
+                .note_repaired(&sstable.meta().file_name(false));
+            self.damage_list
+                .note_repaired(&sstable.meta().file_name(true));
         }
         Ok(())
     }
@@ -265,12 +274,12 @@ mod tests {
     use minikv_sim as sim;
 
     use super::*;
-    use crate::engine::block::{BlockKind, RunId, seal};
-    use crate::engine::run::{FOOTER_BODY, FOOTER_LEN, FORMAT, RunMeta};
+    use crate::engine::block::{BlockKind, SstableId, seal};
+    use crate::engine::sstable::{FOOTER_BODY, FOOTER_LEN, FORMAT, SstableMeta};
 
     /// Why a checkpoint is rejected whose only file is announced with the length of a footer.
-    fn rejection(id: RunId, file: Bytes) -> String {
-        let run = RunMeta {
+    fn rejection(id: SstableId, file: Bytes) -> String {
+        let sstable = SstableMeta {
             id,
             len: FOOTER_LEN as u64,
             crc64: 0,
@@ -280,7 +289,7 @@ mod tests {
             max: Bytes::new(),
         };
         let manifest = EngineManifest {
-            runs: vec![run],
+            sstables: vec![sstable],
             ..EngineManifest::empty(StoreKind::Rows)
         };
         let manifest = manifest.encode();
@@ -293,7 +302,7 @@ mod tests {
         received.err().unwrap().to_string()
     }
 
-    const ID: RunId = RunId {
+    const ID: SstableId = SstableId {
         number: 1,
         nonce: 2,
     };
@@ -307,7 +316,7 @@ mod tests {
     #[test]
     fn number_without_a_successor_is_rejected() {
         let number = u64::MAX;
-        let error = rejection(RunId { number, ..ID }, Bytes::new());
+        let error = rejection(SstableId { number, ..ID }, Bytes::new());
         assert!(error.contains("out of range"), "{error}");
     }
 

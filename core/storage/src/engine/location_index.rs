@@ -1,11 +1,9 @@
 //! The location index: where each item (an inline payload or a frame of a chunk) is stored in this
 //! node's log.
 //!
-//! It is not replicated: rows reference items, and each node looks them up here. The index uses the
-//! same SSTables as the engines, under its own memtable of fixed-size rows.
+//! It uses the same SSTables as the engines, under its own memtable of fixed-size rows.
 //!
 //! ```text
-//!   append -> durable -> insert(item, place)        apply drops it -> remove(item)       compaction -> replace_if
 //!   checkpoint(complete) -> SSTable + manifest { complete point, live bytes of each segment }
 //!   open -> manifest; recovery scans the log from the complete point on -> insert_recovered
 //! ```
@@ -38,9 +36,9 @@ use super::location_ledger::{LiveBytes, LocationLedger};
 use super::manifest::{CURRENT, StoreKind};
 use super::merge::Merger;
 use super::repair::ScrubPosition;
-use super::run_set::RunSet;
-use super::run_store::{RunStore, StoreOptions};
-use super::run_writer::RowSource;
+use super::sstable_set::SstableSet;
+use super::sstable_store::{SstableStore, StoreOptions};
+use super::sstable_writer::RowSource;
 use super::{EngineError, on_env_thread};
 use crate::log::{Cause, CompleteUpTo, Liveness, LogItem, LogLocation, Stream};
 
@@ -62,11 +60,22 @@ pub(super) type LocationRows = BTreeMap<LocationKey, Option<LogLocation>>;
 
 pub type ItemsOfSegments = BTreeMap<(Stream, u32), Vec<(LogItem, LogLocation)>>;
 
+/// A map from an item's identity to its position in the log, like Bitcask's key directory. It is not replicated: rows
+/// reference items, and each node looks them up here. For a small object that entry 7 writes:
+///
+/// | Event                        | Call         | Location of entry 7's payload |
+/// |------------------------------|--------------|-------------------------------|
+/// | entry 7 is applied           | `insert`     | meta segment 3, offset 8192   |
+/// | compaction moves the payload | `replace_if` | blob segment 9, offset 4096   |
+/// | an entry deletes the version | `remove`     | none                          |
+///
+/// The object's row says only "the payload of entry 7". A node can therefore compact its log without changing a row
+/// or involving other replicas.
 #[derive(Clone)]
 pub struct LocationIndex(Arc<Inner>);
 
 pub(super) struct Inner {
-    pub(super) store: Arc<RunStore>,
+    pub(super) store: Arc<SstableStore>,
     pub(super) table: RwLock<LocationIndexState>,
     budget: BudgetShare,
     merger: Arc<Merger>,
@@ -100,11 +109,11 @@ impl LocationIndexState {
         self.newest.get(key).or_else(frozen).copied()
     }
 
-    fn remove_place(&mut self, place: LogLocation) {
-        self.ledger.remove(place);
-        let segment = (place.stream, place.position.segment());
+    fn remove_location(&mut self, location: LogLocation) {
+        self.ledger.remove(location);
+        let segment = (location.stream, location.position.segment());
         let dropped = self.dropped.entry(segment).or_default();
-        dropped.bytes += u64::from(place.len);
+        dropped.bytes += u64::from(location.len);
         dropped.items += 1;
     }
 
@@ -121,7 +130,7 @@ impl LocationIndex {
         budget: Arc<OverlayBudget>,
         merger: Arc<Merger>,
     ) -> Result<LocationIndex, EngineError> {
-        let store = RunStore::open(options, StoreKind::Places).await?;
+        let store = SstableStore::open(options, StoreKind::Places).await?;
         let set = store.set();
         let ledger = match set.manifest().extra.is_empty() {
             true => LocationLedger::default(),
@@ -158,7 +167,7 @@ impl LocationIndex {
         let newest = Arc::new(table.newest.clone());
         LocationIndexView {
             overlays: [newest].into_iter().chain(table.frozen.clone()).collect(),
-            runs: self.0.store.set(),
+            sstables: self.0.store.set(),
         }
     }
 
@@ -166,9 +175,10 @@ impl LocationIndex {
     pub fn insert(
         &self,
         item: &LogItem,
-        place: LogLocation,
+        location: LogLocation,
     ) -> Result<Option<LogLocation>, EngineError> {
-        self.0.set_if(LocationKey::of(item), Some(place), |_| true)
+        self.0
+            .set_if(LocationKey::of(item), Some(location), |_| true)
     }
 
     /// Like `insert`, for an item that recovery found in the log. An item dropped before the
@@ -176,12 +186,12 @@ impl LocationIndex {
     pub fn insert_recovered(
         &self,
         item: &LogItem,
-        place: LogLocation,
+        location: LogLocation,
     ) -> Result<bool, EngineError> {
-        if self.0.table.read().ledger.is_void(place) {
+        if self.0.table.read().ledger.is_void(location) {
             return Ok(false);
         }
-        self.insert(item, place).map(|before| before.is_none())
+        self.insert(item, location).map(|before| before.is_none())
     }
 
     /// Removes an item, and returns its previous location.
@@ -189,9 +199,9 @@ impl LocationIndex {
         self.0.set_if(LocationKey::of(item), None, |_| true)
     }
 
-    /// Removes an item if its location is `place`. Otherwise returns false and changes nothing.
-    pub fn remove_if(&self, item: &LogItem, place: LogLocation) -> Result<bool, EngineError> {
-        let is_there = |old| old == Some(place);
+    /// Removes an item if its location is `location`. Otherwise returns false and changes nothing.
+    pub fn remove_if(&self, item: &LogItem, location: LogLocation) -> Result<bool, EngineError> {
+        let is_there = |old| old == Some(location);
         let old = self.0.set_if(LocationKey::of(item), None, is_there);
         old.map(is_there)
     }
@@ -202,8 +212,8 @@ impl LocationIndex {
         &self,
         changes: impl IntoIterator<Item = (LogItem, Option<LogLocation>)>,
     ) -> Result<(), EngineError> {
-        for (item, place) in changes {
-            self.0.set_if(LocationKey::of(&item), place, |_| true)?;
+        for (item, location) in changes {
+            self.0.set_if(LocationKey::of(&item), location, |_| true)?;
         }
         Ok(())
     }
@@ -225,19 +235,21 @@ impl LocationIndex {
         &self,
         item: &LogItem,
         before: Option<LogLocation>,
-        place: LogLocation,
+        location: LogLocation,
     ) -> Result<bool, EngineError> {
         let is_there = |old| old == before;
-        let old = self.0.set_if(LocationKey::of(item), Some(place), is_there);
+        let old = self
+            .0
+            .set_if(LocationKey::of(item), Some(location), is_there);
         old.map(is_there)
     }
 
     /// Marks a location that was written but will not enter the index, so that recovery does not
     /// record it.
-    pub fn void(&self, place: LogLocation) {
+    pub fn void(&self, location: LogLocation) {
         let mut table = self.0.table.write();
-        self.0.add_place(&mut table, place);
-        table.remove_place(place);
+        self.0.add_location(&mut table, location);
+        table.remove_location(location);
         table.changes += 1;
     }
 
@@ -251,7 +263,7 @@ impl LocationIndex {
         self.0
             .stage_rows(vshard, stage, ordinals, None, usize::MAX)?
             .into_iter()
-            .map(|(key, place)| Ok((key.item()?, place)))
+            .map(|(key, location)| Ok((key.item()?, location)))
             .collect()
     }
 
@@ -308,12 +320,12 @@ impl LocationIndex {
 
     /// The items in these segments. Reads the whole index once, for any number of segments.
     pub fn items_in(&self, segments: &[(Stream, u32)]) -> Result<ItemsOfSegments, EngineError> {
-        let segment_of = |place: &LogLocation| (place.stream, place.position.segment());
-        let inside = |place: &LogLocation| segments.contains(&segment_of(place));
+        let segment_of = |location: &LogLocation| (location.stream, location.position.segment());
+        let inside = |location: &LogLocation| segments.contains(&segment_of(location));
         let mut found: ItemsOfSegments = segments.iter().map(|of| (*of, Vec::new())).collect();
-        for (key, place) in self.0.collect(Bound::Unbounded, &[], inside, usize::MAX)? {
-            let items = found.entry(segment_of(&place)).or_default();
-            items.push((key.item()?, place));
+        for (key, location) in self.0.collect(Bound::Unbounded, &[], inside, usize::MAX)? {
+            let items = found.entry(segment_of(&location)).or_default();
+            items.push((key.item()?, location));
         }
         Ok(found)
     }
@@ -339,7 +351,8 @@ impl LocationIndex {
             Bound::Excluded(LocationKey::of(after))
         });
         let rows = self.0.collect(from, &[], wanted, limit)?.into_iter();
-        rows.map(|(key, place)| Ok((key.item()?, place))).collect()
+        rows.map(|(key, location)| Ok((key.item()?, location)))
+            .collect()
     }
 
     /// The positions up to which the durable checkpoint has every item. Recovery scans the log from
@@ -391,7 +404,6 @@ impl LocationIndex {
     }
 
     /// The budget that the index shares with the memtables of all groups.
-    #[doc(hidden)]
     pub fn overlay_budget(&self) -> &OverlayBudget {
         self.0.budget.budget()
     }
@@ -407,7 +419,7 @@ impl LocationIndex {
         (table.bytes() + table.ledger.encoded_len()) as u64
     }
 
-    pub fn store(&self) -> &Arc<RunStore> {
+    pub fn store(&self) -> &Arc<SstableStore> {
         &self.0.store
     }
 
@@ -436,37 +448,41 @@ impl LocationIndex {
 pub struct LocationIndexView {
     /// Newest first.
     overlays: Vec<Arc<LocationRows>>,
-    runs: Arc<RunSet>,
+    sstables: Arc<SstableSet>,
 }
 
 impl LocationIndexView {
     pub fn get(&self, item: &LogItem) -> Result<Option<LogLocation>, EngineError> {
         let key = LocationKey::of(item);
         match self.overlays.iter().find_map(|rows| rows.get(&key)) {
-            Some(place) => Ok(*place),
-            None => find_in(&self.runs, &key),
+            Some(location) => Ok(*location),
+            None => find_in(&self.sstables, &key),
         }
     }
 }
 
-fn find_in(runs: &RunSet, key: &LocationKey) -> Result<Option<LogLocation>, EngineError> {
-    runs.find(key.bytes())?.flatten().map(decode).transpose()
+fn find_in(sstables: &SstableSet, key: &LocationKey) -> Result<Option<LogLocation>, EngineError> {
+    sstables
+        .find(key.bytes())?
+        .flatten()
+        .map(decode)
+        .transpose()
 }
 
 impl Inner {
     fn find(&self, key: &LocationKey) -> Result<Option<LogLocation>, EngineError> {
         let known = self.table.read().find(key);
         match known {
-            Some(place) => Ok(place),
+            Some(location) => Ok(location),
             None => find_in(&self.store.set(), key),
         }
     }
 
-    fn add_place(&self, table: &mut LocationIndexState, place: LogLocation) {
-        table.ledger.add(place);
-        if place.stream == Stream::Blob {
+    fn add_location(&self, table: &mut LocationIndexState, location: LogLocation) {
+        table.ledger.add(location);
+        if location.stream == Stream::Blob {
             let before = table.new_blob_bytes;
-            table.new_blob_bytes += u64::from(place.len).max(MIN_RECORD_COST);
+            table.new_blob_bytes += u64::from(location.len).max(MIN_RECORD_COST);
             if table.new_blob_bytes / BLOB_BYTES_STEP > before / BLOB_BYTES_STEP {
                 self.blob_grown.notify_one();
             }
@@ -478,7 +494,7 @@ impl Inner {
     fn set_if(
         &self,
         key: LocationKey,
-        place: Option<LogLocation>,
+        location: Option<LogLocation>,
         condition: impl Fn(Option<LogLocation>) -> bool,
     ) -> Result<Option<LogLocation>, EngineError> {
         let (old, mut table) = loop {
@@ -498,16 +514,16 @@ impl Inner {
                 None => {}
             }
         };
-        if old == place || !condition(old) {
+        if old == location || !condition(old) {
             return Ok(old);
         }
         if let Some(old) = old {
-            table.remove_place(old);
+            table.remove_location(old);
         }
-        if let Some(new) = place {
-            self.add_place(&mut table, new);
+        if let Some(new) = location {
+            self.add_location(&mut table, new);
         }
-        table.newest.insert(key, place);
+        table.newest.insert(key, location);
         table.changes += 1;
         self.budget.set(table.bytes());
         Ok(old)
@@ -542,21 +558,21 @@ impl Inner {
                 several
                     .iter()
                     .rev()
-                    .flat_map(|rows| rows.iter().map(|(key, place)| (*key, *place)))
+                    .flat_map(|rows| rows.iter().map(|(key, location)| (*key, *location)))
                     .collect(),
             ),
         };
-        let below = !self.store.set().runs().is_empty();
-        let run = self
+        let below = !self.store.set().sstables().is_empty();
+        let sstable = self
             .store
-            .write_run(&mut RowsOf::new(&merged, below), None)
+            .write_sstable(&mut RowsOf::new(&merged, below), None)
             .await?;
         let extra = ledger.encode();
         let change = |manifest: &mut super::manifest::EngineManifest| {
-            manifest.runs.splice(0..0, run);
+            manifest.sstables.splice(0..0, sstable);
             manifest.extra = extra;
         };
-        self.store.switch(change, RunStore::publish).await?;
+        self.store.switch(change, SstableStore::publish).await?;
         *covered = changes;
         let mut table = self.table.write();
         let left = table.frozen.len() - layers.len();
@@ -581,12 +597,12 @@ pub(super) fn decode(row: impl AsRef<[u8]>) -> Result<LogLocation, EngineError> 
     })
 }
 
-/// The rows of a memtable, as input for a `RunWriter`.
+/// The rows of a memtable, as input for a `SstableWriter`.
 struct RowsOf<'a> {
     rows: std::collections::btree_map::Iter<'a, LocationKey, Option<LogLocation>>,
     tombstones: bool,
     key: LocationKey,
-    place: Option<[u8; LogLocation::ENCODED]>,
+    location: Option<[u8; LogLocation::ENCODED]>,
 }
 
 impl<'a> RowsOf<'a> {
@@ -595,17 +611,17 @@ impl<'a> RowsOf<'a> {
             rows: rows.iter(),
             tombstones,
             key: LocationKey::FIRST,
-            place: None,
+            location: None,
         }
     }
 }
 
 impl RowSource for RowsOf<'_> {
     fn advance(&mut self) -> Result<bool, EngineError> {
-        for (key, place) in self.rows.by_ref() {
-            if place.is_some() || self.tombstones {
+        for (key, location) in self.rows.by_ref() {
+            if location.is_some() || self.tombstones {
                 self.key = *key;
-                self.place = place.map(LogLocation::encode);
+                self.location = location.map(LogLocation::encode);
                 return Ok(true);
             }
         }
@@ -617,7 +633,7 @@ impl RowSource for RowsOf<'_> {
     }
 
     fn row(&self) -> Option<&[u8]> {
-        self.place.as_ref().map(|place| &place[..])
+        self.location.as_ref().map(|location| &location[..])
     }
 }
 

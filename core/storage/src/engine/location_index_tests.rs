@@ -16,7 +16,7 @@ use super::budget::OverlayBudget;
 use super::location_index::LocationIndex;
 use super::location_ledger::LiveBytes;
 use super::merge::Merger;
-use super::run_store::{IfMissing, StoreOptions};
+use super::sstable_store::{IfMissing, StoreOptions};
 use crate::log::{CompleteUpTo, LogItem, LogLocation, Position, Stream};
 
 type Model = BTreeMap<LogItem, LogLocation>;
@@ -71,7 +71,7 @@ fn frame(number: u64, ordinal: u32, frame: u32) -> LogItem {
     }
 }
 
-fn place(stream: Stream, segment: u32, offset: u32) -> LogLocation {
+fn location(stream: Stream, segment: u32, offset: u32) -> LogLocation {
     LogLocation {
         stream,
         position: Position::new(segment, offset),
@@ -87,26 +87,26 @@ fn complete(meta: u64, blob: u64) -> CompleteUpTo {
 }
 
 /// Checks that rows, lookups and per-segment statistics match the model.
-fn same(places: &LocationIndex, model: &Model) {
+fn same(locations: &LocationIndex, model: &Model) {
     let mut live: BTreeMap<(Stream, u32), LiveBytes> = BTreeMap::new();
     let mut inside: BTreeMap<(Stream, u32), Model> = BTreeMap::new();
-    for (item, place) in model {
-        assert_eq!(places.get(item).unwrap(), Some(*place));
-        let key = (place.stream, place.position.segment());
+    for (item, location) in model {
+        assert_eq!(locations.get(item).unwrap(), Some(*location));
+        let key = (location.stream, location.position.segment());
         let figures = live.entry(key).or_default();
-        figures.bytes += u64::from(place.len);
+        figures.bytes += u64::from(location.len);
         figures.items += 1;
-        inside.entry(key).or_default().insert(*item, *place);
+        inside.entry(key).or_default().insert(*item, *location);
     }
     let expected: Vec<_> = live
         .into_iter()
         .map(|((stream, segment), live)| (stream, segment, live))
         .collect();
-    assert_eq!(places.segments(), expected);
+    assert_eq!(locations.segments(), expected);
     for ((stream, segment), items) in inside {
         assert_eq!(
             Model::from_iter(
-                places
+                locations
                     .items_in(&[(stream, segment)])
                     .unwrap()
                     .into_values()
@@ -114,7 +114,7 @@ fn same(places: &LocationIndex, model: &Model) {
             ),
             items
         );
-        assert!(places.references(stream, segment));
+        assert!(locations.references(stream, segment));
     }
 }
 
@@ -137,9 +137,9 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
                 .prop_map(|(number, ordinal, part)| frame(number, ordinal, part)),
         ]
     };
-    let place = || {
+    let location = || {
         (any::<bool>(), 1u32..4, 0u32..5000).prop_map(|(blob, segment, offset)| {
-            place(
+            location(
                 if blob { Stream::Blob } else { Stream::Meta },
                 segment,
                 offset,
@@ -148,9 +148,9 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     };
     proptest::collection::vec(
         prop_oneof![
-            10 => (item(), place()).prop_map(|(item, place)| Step::Insert(item, place)),
+            10 => (item(), location()).prop_map(|(item, location)| Step::Insert(item, location)),
             4 => item().prop_map(Step::Remove),
-            4 => (item(), any::<bool>(), place()).prop_map(|(item, right, to)| Step::Move(item, right, to)),
+            4 => (item(), any::<bool>(), location()).prop_map(|(item, right, to)| Step::Move(item, right, to)),
             1 => (0u64..3, 0u32..6, 0u32..6).prop_map(|(number, from, to)| Step::RemoveStage(number, from, to)),
             1 => Just(Step::Checkpoint),
             1 => Just(Step::Merge),
@@ -166,17 +166,17 @@ proptest! {
     fn index_and_segment_statistics_match_a_model(steps in steps()) {
         sim::run(1, async {
             let disk = new_disk();
-            let mut places = open(&disk, true).await;
+            let mut locations = open(&disk, true).await;
             let (mut model, mut durable) = (Model::new(), Model::new());
             for step in steps {
                 match step {
-                    Step::Insert(item, place) => assert_eq!(places.insert(&item, place).unwrap(), model.insert(item, place)),
-                    Step::Remove(item) => assert_eq!(places.remove(&item).unwrap(), model.remove(&item)),
+                    Step::Insert(item, location) => assert_eq!(locations.insert(&item, location).unwrap(), model.insert(item, location)),
+                    Step::Remove(item) => assert_eq!(locations.remove(&item).unwrap(), model.remove(&item)),
                     Step::Move(item, right, to) => {
                         let from = if right { model.get(&item).copied() } else { None };
-                        let from = from.unwrap_or(place(Stream::Meta, 9, 9));
+                        let from = from.unwrap_or(location(Stream::Meta, 9, 9));
                         let moves = model.get(&item) == Some(&from);
-                        assert_eq!(places.replace_if(&item, from, to).unwrap(), moves);
+                        assert_eq!(locations.replace_if(&item, from, to).unwrap(), moves);
                         if moves {
                             model.insert(item, to);
                         }
@@ -186,22 +186,22 @@ proptest! {
                             if chunk.stage == stage(number).1 && (from..to).contains(&chunk.ordinal));
                         let expected: Vec<_> = model.iter().filter(|(item, _)| inside(item)).map(|(i, p)| (*i, *p)).collect();
                         let (vshard, id) = stage(number);
-                        assert_eq!(places.stage_frames(vshard, id, from..to).unwrap(), expected);
-                        assert_eq!(places.remove_stage(vshard, id, from..to).unwrap(), expected.len() as u64);
+                        assert_eq!(locations.stage_frames(vshard, id, from..to).unwrap(), expected);
+                        assert_eq!(locations.remove_stage(vshard, id, from..to).unwrap(), expected.len() as u64);
                         model.retain(|item, _| !inside(item));
                     }
                     Step::Checkpoint => {
-                        places.checkpoint(CompleteUpTo::default()).await.unwrap();
+                        locations.checkpoint(CompleteUpTo::default()).await.unwrap();
                         durable = model.clone();
                     }
-                    Step::Merge => while places.store().merge_once(0).await.unwrap() {},
+                    Step::Merge => while locations.store().merge_once(0).await.unwrap() {},
                     Step::Reopen => {
-                        places = open(&disk, true).await;
+                        locations = open(&disk, true).await;
                         model = durable.clone();
                     }
                 }
             }
-            same(&places, &model);
+            same(&locations, &model);
         });
     }
 }
@@ -211,28 +211,28 @@ proptest! {
 fn reinserting_a_location_changes_nothing() {
     sim::run(1, async {
         let disk = new_disk();
-        let places = open(&disk, false).await;
-        let spot = place(Stream::Meta, 1, 700);
-        places
+        let locations = open(&disk, false).await;
+        let spot = location(Stream::Meta, 1, 700);
+        locations
             .change((0..100).map(|n| (payload(n), Some(spot))))
             .unwrap();
-        places.checkpoint(complete(500, 0)).await.unwrap();
-        let places = open(&disk, false).await;
-        assert_eq!(places.complete(), complete(500, 0));
-        places
+        locations.checkpoint(complete(500, 0)).await.unwrap();
+        let locations = open(&disk, false).await;
+        assert_eq!(locations.complete(), complete(500, 0));
+        locations
             .change((50..150).map(|n| (payload(n), Some(spot))))
             .unwrap();
         assert_eq!(
-            places.live(Stream::Meta, 1),
+            locations.live(Stream::Meta, 1),
             LiveBytes {
                 bytes: 150 * 700,
                 items: 150
             }
         );
-        places
+        locations
             .change((0..150).chain(0..150).map(|n| (payload(n), None)))
             .unwrap();
-        assert_eq!(places.live(Stream::Meta, 1), LiveBytes::default());
+        assert_eq!(locations.live(Stream::Meta, 1), LiveBytes::default());
     });
 }
 
@@ -242,18 +242,21 @@ fn reinserting_a_location_changes_nothing() {
 fn segment_stays_referenced_until_a_checkpoint_is_durable() {
     sim::run(1, async {
         let disk = new_disk();
-        let places = open(&disk, false).await;
-        let (old, new) = (place(Stream::Meta, 1, 700), place(Stream::Blob, 5, 700));
-        places.insert(&payload(1), old).unwrap();
-        places.checkpoint(CompleteUpTo::default()).await.unwrap();
-        assert!(places.replace_if(&payload(1), old, new).unwrap());
-        assert_eq!(places.live(Stream::Meta, 1).items, 0);
+        let locations = open(&disk, false).await;
+        let (old, new) = (
+            location(Stream::Meta, 1, 700),
+            location(Stream::Blob, 5, 700),
+        );
+        locations.insert(&payload(1), old).unwrap();
+        locations.checkpoint(CompleteUpTo::default()).await.unwrap();
+        assert!(locations.replace_if(&payload(1), old, new).unwrap());
+        assert_eq!(locations.live(Stream::Meta, 1).items, 0);
         assert!(
-            places.references(Stream::Meta, 1),
+            locations.references(Stream::Meta, 1),
             "a crash now would look for it there"
         );
-        places.checkpoint(CompleteUpTo::default()).await.unwrap();
-        assert!(!places.references(Stream::Meta, 1) && places.references(Stream::Blob, 5));
+        locations.checkpoint(CompleteUpTo::default()).await.unwrap();
+        assert!(!locations.references(Stream::Meta, 1) && locations.references(Stream::Blob, 5));
     });
 }
 
@@ -263,15 +266,15 @@ fn segment_stays_referenced_until_a_checkpoint_is_durable() {
 fn concurrent_checkpoints_are_written_together() {
     sim::run(1, async {
         let disk = new_disk();
-        let places = open(&disk, false).await;
-        let before = places.store().set().info().generation;
+        let locations = open(&disk, false).await;
+        let before = locations.store().set().info().generation;
         let calls: Vec<_> = (0..9)
             .map(|n| {
-                places
-                    .insert(&payload(n), place(Stream::Meta, 1, 8))
+                locations
+                    .insert(&payload(n), location(Stream::Meta, 1, 8))
                     .unwrap();
-                let (places, disk) = (places.clone(), disk.clone());
-                let call = places.checkpoint(complete(n, 0));
+                let (locations, disk) = (locations.clone(), disk.clone());
+                let call = locations.checkpoint(complete(n, 0));
                 minikv_base::env::task::spawn(async move {
                     call.await.unwrap();
                     let after = disk.after_power_cut(&PowerCut::None);
@@ -287,11 +290,11 @@ fn concurrent_checkpoints_are_written_together() {
         for call in calls {
             call.await.unwrap();
         }
-        let made = places.store().set().info().generation - before;
+        let made = locations.store().set().info().generation - before;
         assert!(made <= 2, "{made} checkpoints were written");
-        places.checkpoint(complete(3, 0)).await.unwrap();
+        locations.checkpoint(complete(3, 0)).await.unwrap();
         assert_eq!(
-            places.store().set().info().generation - before,
+            locations.store().set().info().generation - before,
             made,
             "nothing is new"
         );
@@ -310,25 +313,25 @@ fn next_checkpoint_includes_the_changes_of_a_failed_one() {
             OpKind::Rename,
         ] {
             let disk = new_disk();
-            let places = open(&disk, false).await;
+            let locations = open(&disk, false).await;
             let mut model = Model::new();
             for round in 0..3u32 {
                 for n in 0..50u64 {
-                    let spot = place(Stream::Blob, round + 1, n as u32);
+                    let spot = location(Stream::Blob, round + 1, n as u32);
                     let item = payload(n * u64::from(round + 1));
-                    places.insert(&item, spot).unwrap();
+                    locations.insert(&item, spot).unwrap();
                     model.insert(item, spot);
                 }
                 if round < 2 {
                     disk.fail_next(kind, Fault::Eio);
                     let failed: Result<(), EngineError> =
-                        places.checkpoint(CompleteUpTo::default()).await;
+                        locations.checkpoint(CompleteUpTo::default()).await;
                     assert!(failed.is_err(), "{kind:?}");
-                    same(&places, &model);
+                    same(&locations, &model);
                 }
             }
-            places.checkpoint(CompleteUpTo::default()).await.unwrap();
-            same(&places, &model);
+            locations.checkpoint(CompleteUpTo::default()).await.unwrap();
+            same(&locations, &model);
             same(&open(&disk, false).await, &model);
         }
     });
@@ -344,23 +347,23 @@ fn crash_anywhere_leaves_the_old_index_or_the_new_one() {
             vec![(0, vec![Default::default()])];
         sim::run(1, async {
             disk.record_states(true);
-            let places = open(&disk, twins).await;
+            let locations = open(&disk, twins).await;
             let (mut model, mut durable) = (Model::new(), (Model::new(), CompleteUpTo::default()));
             for round in 0..3u64 {
                 for n in round * 5..round * 5 + 10 {
-                    let spot = place(Stream::Meta, 1 + round as u32, n as u32);
-                    places.insert(&payload(n), spot).unwrap();
+                    let spot = location(Stream::Meta, 1 + round as u32, n as u32);
+                    locations.insert(&payload(n), spot).unwrap();
                     model.insert(payload(n), spot);
                 }
-                places.remove(&payload(round)).unwrap();
+                locations.remove(&payload(round)).unwrap();
                 model.remove(&payload(round));
                 let next = (model.clone(), complete(round + 1, 0));
                 promises.push((disk.op_count(), vec![durable, next.clone()]));
-                places.checkpoint(next.1).await.unwrap();
+                locations.checkpoint(next.1).await.unwrap();
                 promises.push((disk.op_count(), vec![next.clone()]));
                 durable = next;
             }
-            places.store().merge_all(0).await.unwrap();
+            locations.store().merge_all(0).await.unwrap();
         });
         let mut seen = BTreeSet::new();
         for op in 0..disk.op_count() {
@@ -370,16 +373,16 @@ fn crash_anywhere_leaves_the_old_index_or_the_new_one() {
                 let after = killed.after_power_cut(&cut);
                 if seen.insert((*from, after.digest())) {
                     sim::run(2, async {
-                        let places = open(&after, twins).await;
+                        let locations = open(&after, twins).await;
                         let found = promised.iter().find(|(model, complete)| {
-                            places.complete() == *complete
-                                && model
-                                    .iter()
-                                    .all(|(item, place)| places.get(item).unwrap() == Some(*place))
+                            locations.complete() == *complete
+                                && model.iter().all(|(item, location)| {
+                                    locations.get(item).unwrap() == Some(*location)
+                                })
                         });
                         let (model, _) =
                             found.unwrap_or_else(|| panic!("op {op}, {cut:?}: no promised table"));
-                        same(&places, model);
+                        same(&locations, model);
                     });
                 }
             }
@@ -394,22 +397,26 @@ fn crash_anywhere_leaves_the_old_index_or_the_new_one() {
 fn complete_point_rewinds_durably_to_the_end_of_the_log() {
     sim::run(1, async {
         let disk = new_disk();
-        let places = open(&disk, true).await;
-        places
-            .insert(&payload(1), place(Stream::Meta, 1, 0))
+        let locations = open(&disk, true).await;
+        locations
+            .insert(&payload(1), location(Stream::Meta, 1, 0))
             .unwrap();
-        places.checkpoint(complete(70, 90)).await.unwrap();
-        places.rewind(complete(80, 95)).await.unwrap();
-        assert_eq!(places.complete(), complete(70, 90), "the log has all of it");
-        places.rewind(complete(80, 50)).await.unwrap();
-        assert_eq!(places.complete(), complete(70, 50));
+        locations.checkpoint(complete(70, 90)).await.unwrap();
+        locations.rewind(complete(80, 95)).await.unwrap();
+        assert_eq!(
+            locations.complete(),
+            complete(70, 90),
+            "the log has all of it"
+        );
+        locations.rewind(complete(80, 50)).await.unwrap();
+        assert_eq!(locations.complete(), complete(70, 50));
         let again = open(&disk.after_power_cut(&PowerCut::None), true).await;
         assert_eq!(again.complete(), complete(70, 50), "not durable");
         again.checkpoint(complete(71, 60)).await.unwrap();
         assert_eq!(again.complete(), complete(71, 60));
         assert_eq!(
             again.get(&payload(1)).unwrap(),
-            Some(place(Stream::Meta, 1, 0))
+            Some(location(Stream::Meta, 1, 0))
         );
     });
 }
@@ -420,11 +427,11 @@ fn complete_point_rewinds_durably_to_the_end_of_the_log() {
 fn record_written_over_a_lost_void_record_is_recovered() {
     sim::run(1, async {
         let disk = new_disk();
-        let places = open(&disk, true).await;
-        let there = place(Stream::Blob, 1, 100);
-        places.insert(&payload(1), there).unwrap();
-        places.remove(&payload(1)).unwrap();
-        places.checkpoint(complete(70, 50)).await.unwrap();
+        let locations = open(&disk, true).await;
+        let there = location(Stream::Blob, 1, 100);
+        locations.insert(&payload(1), there).unwrap();
+        locations.remove(&payload(1)).unwrap();
+        locations.checkpoint(complete(70, 50)).await.unwrap();
         let disk = disk.after_kill();
         let again = open(&disk, true).await;
         again.insert_recovered(&payload(1), there).unwrap();

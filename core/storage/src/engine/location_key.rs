@@ -84,7 +84,6 @@ impl LocationKey {
     }
 
     /// Decodes a key that other bytes follow.
-    #[doc(hidden)]
     pub fn read_prefix(bytes: &[u8]) -> Result<LocationKey, EngineError> {
         let len = if bytes.first() == Some(&PAYLOAD) {
             PAYLOAD_LEN

@@ -58,41 +58,41 @@ fn is_behind((stream, position): &(Stream, Position), point: CompleteUpTo) -> bo
 
 impl LocationLedger {
     /// Records that a location was added to the index.
-    pub fn add(&mut self, place: LogLocation) {
+    pub fn add(&mut self, location: LogLocation) {
         let live = self
             .live
-            .entry((place.stream, place.position.segment()))
+            .entry((location.stream, location.position.segment()))
             .or_default();
-        live.bytes += u64::from(place.len);
+        live.bytes += u64::from(location.len);
         live.items += 1;
-        self.void.remove(&(place.stream, place.position));
+        self.void.remove(&(location.stream, location.position));
     }
 
     /// Records that a location was removed from the index.
-    pub fn remove(&mut self, place: LogLocation) {
-        let key = (place.stream, place.position.segment());
+    pub fn remove(&mut self, location: LogLocation) {
+        let key = (location.stream, location.position.segment());
         let live = self.live.entry(key).or_default();
         assert!(
-            live.items > 0 && live.bytes >= u64::from(place.len),
-            "{place} is being removed but was never added"
+            live.items > 0 && live.bytes >= u64::from(location.len),
+            "{location} is being removed but was never added"
         );
-        live.bytes -= u64::from(place.len);
+        live.bytes -= u64::from(location.len);
         live.items -= 1;
         if live.items == 0 {
             self.live.remove(&key);
         }
-        if place.position >= self.complete_in(place.stream) {
-            self.void.insert((place.stream, place.position));
+        if location.position >= self.complete_in(location.stream) {
+            self.void.insert((location.stream, location.position));
         }
     }
 
     /// Whether the location was dropped although recovery would still find it in the log.
-    pub fn is_void(&self, place: LogLocation) -> bool {
-        self.void.contains(&(place.stream, place.position))
+    pub(crate) fn is_void(&self, location: LogLocation) -> bool {
+        self.void.contains(&(location.stream, location.position))
     }
 
     /// The number of void locations.
-    pub fn voids(&self) -> usize {
+    pub(crate) fn voids(&self) -> usize {
         self.void.len()
     }
 
@@ -129,14 +129,14 @@ impl LocationLedger {
         self.complete.meta = self.complete.meta.max(complete.meta);
         self.complete.blob = self.complete.blob.max(complete.blob);
         let complete = self.complete;
-        self.void.retain(|place| is_behind(place, complete));
+        self.void.retain(|location| is_behind(location, complete));
     }
 
     /// Whether the ledger refers to anything past these positions.
-    pub fn knows_behind(&self, ends: CompleteUpTo) -> bool {
+    pub(crate) fn knows_behind(&self, ends: CompleteUpTo) -> bool {
         self.complete.meta > ends.meta
             || self.complete.blob > ends.blob
-            || self.void.iter().any(|place| is_behind(place, ends))
+            || self.void.iter().any(|location| is_behind(location, ends))
     }
 
     /// Rewinds the ledger after the streams have lost everything past these positions. New records
@@ -145,7 +145,7 @@ impl LocationLedger {
     pub fn rewind(&mut self, ends: CompleteUpTo) {
         self.complete.meta = self.complete.meta.min(ends.meta);
         self.complete.blob = self.complete.blob.min(ends.blob);
-        self.void.retain(|place| !is_behind(place, ends));
+        self.void.retain(|location| !is_behind(location, ends));
     }
 
     /// An upper bound on the size of the encoded ledger.
@@ -234,16 +234,16 @@ mod tests {
             LocationLedger::decode(&ledger.encode()),
             Some(ledger.clone())
         );
-        let place = |stream, segment, len| LogLocation {
+        let location = |stream, segment, len| LogLocation {
             stream,
             position: Position::new(segment, 64),
             len,
         };
-        ledger.add(place(Stream::Meta, 3, 100));
-        ledger.add(place(Stream::Blob, 7, 1 << 20));
-        ledger.add(place(Stream::Blob, 7, 5));
-        ledger.add(place(Stream::Blob, 9, 5));
-        ledger.remove(place(Stream::Blob, 9, 5));
+        ledger.add(location(Stream::Meta, 3, 100));
+        ledger.add(location(Stream::Blob, 7, 1 << 20));
+        ledger.add(location(Stream::Blob, 7, 5));
+        ledger.add(location(Stream::Blob, 9, 5));
+        ledger.remove(location(Stream::Blob, 9, 5));
         ledger.advance(CompleteUpTo {
             meta: Position(77),
             blob: Position(0),
@@ -275,15 +275,15 @@ mod tests {
             position: Position(position),
             len: 5,
         };
-        for place in [
+        for location in [
             at(Stream::Meta, 99),
             at(Stream::Meta, 100),
             at(Stream::Blob, 150),
             at(Stream::Blob, 300),
             at(Stream::Blob, 400),
         ] {
-            ledger.add(place);
-            ledger.remove(place);
+            ledger.add(location);
+            ledger.remove(location);
         }
         ledger.add(at(Stream::Blob, 400));
         assert!(ledger.is_void(at(Stream::Meta, 100)) && ledger.is_void(at(Stream::Blob, 300)));

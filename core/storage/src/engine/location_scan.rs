@@ -49,8 +49,8 @@ impl Inner {
         loop {
             let (page, last) = self.page(from, to)?;
             for row in page {
-                let (key, place) = row?;
-                found.extend(place.filter(&wanted).map(|place| (key, place)));
+                let (key, location) = row?;
+                found.extend(location.filter(&wanted).map(|location| (key, location)));
                 if found.len() == limit {
                     return Ok(found);
                 }
@@ -84,7 +84,10 @@ impl Inner {
                 let rows = rows
                     .range((from, Bound::Unbounded))
                     .take_while(|(key, _)| to.is_empty() || key.bytes() < to);
-                let taken: Vec<_> = rows.take(PAGE).map(|(key, place)| (*key, *place)).collect();
+                let taken: Vec<_> = rows
+                    .take(PAGE)
+                    .map(|(key, location)| (*key, *location))
+                    .collect();
                 if let (PAGE, Some((key, _))) = (taken.len(), taken.last()) {
                     last = Some(last.map_or(*key, |last| last.min(*key)));
                 }
@@ -94,20 +97,20 @@ impl Inner {
         if let Some(last) = last {
             newer.retain(|key, _| *key <= last);
         }
-        let run_from = match from {
+        let sstable_from = match from {
             Bound::Included(key) => key.bytes().to_vec(),
             Bound::Excluded(key) => key.behind(),
             Bound::Unbounded => Vec::new(),
         };
-        let run_to = last.map_or(to.to_vec(), |last| last.behind());
+        let sstable_to = last.map_or(to.to_vec(), |last| last.behind());
         let set = self.store.set();
         let mut sources = Vec::new();
         // A full scan must not evict the blocks that lookups need.
-        set.add_sources(&run_from, &run_to, !to.is_empty(), &mut sources)?;
+        set.add_sources(&sstable_from, &sstable_to, !to.is_empty(), &mut sources)?;
         Ok((
             Page {
                 newer: newer.into_iter().peekable(),
-                older: MergeIterator::new(sources, &run_to, false).peekable(),
+                older: MergeIterator::new(sources, &sstable_to, false).peekable(),
             },
             last,
         ))

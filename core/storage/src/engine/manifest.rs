@@ -12,15 +12,15 @@
 //!   generation is not mistaken for it;
 //! * a generation is never reused.
 //!
-//! Elsewhere: the switch itself (`run_store`), the byte layout
+//! Elsewhere: the switch itself (`sstable_store`), the byte layout
 //! ([runs.md](../../../../docs/internals/formats/runs.md)).
 
 use bytes::Bytes;
 
 use super::EngineError;
-use super::block::{RunId, crc32c, u32_at, u64_at};
+use super::block::{SstableId, crc32c, u32_at, u64_at};
 use super::damage::damaged;
-use super::run::RunMeta;
+use super::sstable::SstableMeta;
 
 /// The format this version writes, and the newest it reads.
 pub const FORMAT: u32 = 1;
@@ -57,14 +57,14 @@ pub struct EngineManifest {
     /// Increases with every switch.
     pub generation: u64,
     /// The number of the next SSTable.
-    pub next_run: u64,
+    pub next_sstable: u64,
     pub applied: Option<Bytes>,
     /// See the module `digest`.
     pub digest: u128,
     /// For the location index: its encoded `LocationLedger`.
     pub extra: Bytes,
     /// Newest first.
-    pub runs: Vec<RunMeta>,
+    pub sstables: Vec<SstableMeta>,
 }
 
 impl EngineManifest {
@@ -72,11 +72,11 @@ impl EngineManifest {
         EngineManifest {
             kind,
             generation: 0,
-            next_run: 1,
+            next_sstable: 1,
             applied: None,
             digest: 0,
             extra: Bytes::new(),
-            runs: Vec::new(),
+            sstables: Vec::new(),
         }
     }
 
@@ -95,7 +95,7 @@ impl EngineManifest {
         out.extend_from_slice(&FORMAT.to_le_bytes());
         out.extend_from_slice(&[self.kind as u8, 0, 0, 0, 0, 0, 0, 0]);
         out.extend_from_slice(&self.generation.to_le_bytes());
-        out.extend_from_slice(&self.next_run.to_le_bytes());
+        out.extend_from_slice(&self.next_sstable.to_le_bytes());
         out.extend_from_slice(&self.digest.to_le_bytes());
         let mut put = |bytes: &[u8]| {
             out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
@@ -106,19 +106,19 @@ impl EngineManifest {
             Some(applied) => put(applied),
             None => out.extend_from_slice(&NONE.to_le_bytes()),
         }
-        out.extend_from_slice(&(self.runs.len() as u32).to_le_bytes());
-        for run in &self.runs {
+        out.extend_from_slice(&(self.sstables.len() as u32).to_le_bytes());
+        for sstable in &self.sstables {
             for number in [
-                run.id.number,
-                run.id.nonce,
-                run.len,
-                run.crc64,
-                run.rows,
-                run.tombstones,
+                sstable.id.number,
+                sstable.id.nonce,
+                sstable.len,
+                sstable.crc64,
+                sstable.rows,
+                sstable.tombstones,
             ] {
                 out.extend_from_slice(&number.to_le_bytes());
             }
-            for key in [&run.min, &run.max] {
+            for key in [&sstable.min, &sstable.max] {
                 out.extend_from_slice(&(key.len() as u32).to_le_bytes());
                 out.extend_from_slice(key);
             }
@@ -143,16 +143,16 @@ impl EngineManifest {
             let extra = reader.part()?.unwrap_or_default();
             let applied = reader.part()?;
             let count = reader.u32()?;
-            let mut runs = Vec::new();
+            let mut sstables = Vec::new();
             for _ in 0..count {
-                let id = RunId {
+                let id = SstableId {
                     number: reader.u64()?,
                     nonce: reader.u64()?,
                 };
                 let (len, crc64) = (reader.u64()?, reader.u64()?);
                 let (rows, tombstones) = (reader.u64()?, reader.u64()?);
                 let (min, max) = (reader.part()??, reader.part()??);
-                runs.push(RunMeta {
+                sstables.push(SstableMeta {
                     id,
                     len,
                     crc64,
@@ -162,18 +162,18 @@ impl EngineManifest {
                     max,
                 });
             }
-            (reader.at == bytes.len()).then_some((extra, applied, runs))
+            (reader.at == bytes.len()).then_some((extra, applied, sstables))
         };
-        let (extra, applied, runs) = rest()
+        let (extra, applied, sstables) = rest()
             .ok_or_else(|| damaged(file, "its field lengths do not match the file length"))?;
         Ok(EngineManifest {
             kind,
             generation: u64_at(bytes, 24),
-            next_run: u64_at(bytes, 32),
+            next_sstable: u64_at(bytes, 32),
             applied,
             digest: u128::from_le_bytes(digest),
             extra,
-            runs,
+            sstables,
         })
     }
 }
@@ -280,8 +280,8 @@ mod tests {
     use super::*;
 
     fn manifest() -> EngineManifest {
-        let run = |number| RunMeta {
-            id: RunId { number, nonce: 9 },
+        let sstable = |number| SstableMeta {
+            id: SstableId { number, nonce: 9 },
             len: 1000,
             crc64: 77,
             rows: 5,
@@ -291,11 +291,11 @@ mod tests {
         };
         EngineManifest {
             generation: 12,
-            next_run: 4,
+            next_sstable: 4,
             applied: Some(Bytes::from_static(b"at 99")),
             digest: u128::MAX - 5,
             extra: Bytes::from_static(b"more"),
-            runs: vec![run(3), run(1)],
+            sstables: vec![sstable(3), sstable(1)],
             ..EngineManifest::empty(StoreKind::Places)
         }
     }

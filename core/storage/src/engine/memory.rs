@@ -19,9 +19,9 @@ use super::merge::merged;
 use super::merge_iterator::{MergeIterator, MergeSource};
 use super::repair::ScrubPosition;
 use super::row::MemtableRow;
-use super::run_set::RunSet;
-use super::run_store::{RunStore, StoreOptions};
-use super::run_writer::RowSource;
+use super::sstable_set::SstableSet;
+use super::sstable_store::{SstableStore, StoreOptions};
+use super::sstable_writer::RowSource;
 use super::tree::Tree;
 use super::{
     BeforeDurable, CheckpointInfo, Engine, EngineBatch, EngineError, RowIter, View, on_env_thread,
@@ -32,7 +32,7 @@ use super::{
 pub struct Memory(Arc<Inner>);
 
 struct Inner {
-    store: Arc<RunStore>,
+    store: Arc<SstableStore>,
     state: RwLock<State>,
     /// Serializes checkpoints and installs. Holds the number of the newest durable checkpoint.
     covered: tokio::sync::Mutex<u64>,
@@ -50,14 +50,14 @@ struct State {
 
 /// Loads all rows of a set. Unlike `native`, this engine cannot serve the remaining rows when an
 /// SSTable is damaged.
-fn load(set: &RunSet) -> Result<State, EngineError> {
+fn load(set: &SstableSet) -> Result<State, EngineError> {
     let manifest = set.manifest();
     let mut state = State {
         applied: manifest.applied.clone(),
         digest: manifest.digest,
         ..State::default()
     };
-    let (mut source, mut scratch) = (merged(set.runs(), false)?, Vec::new());
+    let (mut source, mut scratch) = (merged(set.sstables(), false)?, Vec::new());
     while source.advance()? {
         state
             .rows
@@ -69,7 +69,7 @@ fn load(set: &RunSet) -> Result<State, EngineError> {
 impl Memory {
     /// Loads the newest checkpoint. This blocks on a real disk, so call it on an env thread.
     pub async fn open(options: StoreOptions) -> Result<Memory, EngineError> {
-        let store = RunStore::open(options, StoreKind::Rows).await?;
+        let store = SstableStore::open(options, StoreKind::Rows).await?;
         let state = RwLock::new(load(&store.set())?);
         Ok(Memory(Arc::new(Inner {
             store,
@@ -80,7 +80,7 @@ impl Memory {
 }
 
 impl Memory {
-    pub fn store(&self) -> &Arc<RunStore> {
+    pub fn store(&self) -> &Arc<SstableStore> {
         &self.0.store
     }
 }
@@ -101,19 +101,19 @@ impl Inner {
         let set = self.store.set();
         if set.manifest().applied != at.applied || set.manifest().digest != at.digest {
             let _guard = self.store.rewriting.lock().await;
-            let run = self
+            let sstable = self
                 .store
-                .write_run(
+                .write_sstable(
                     &mut MergeIterator::new(vec![MergeSource::Tree(at.rows.seek(&[]))], &[], false),
                     None,
                 )
                 .await?;
             let change = |manifest: &mut EngineManifest| {
-                manifest.runs = run.into_iter().collect();
+                manifest.sstables = sstable.into_iter().collect();
                 manifest.applied = at.applied;
                 manifest.digest = at.digest;
             };
-            self.store.switch(change, RunStore::publish).await?;
+            self.store.switch(change, SstableStore::publish).await?;
         }
         *covered = at.moments;
         Ok(self.store.set().info())
@@ -121,7 +121,7 @@ impl Inner {
 
     async fn install(&self, prepared: ReceivedCheckpoint) -> Result<CheckpointInfo, EngineError> {
         let mut covered = self.covered.lock().await;
-        self.store.install(prepared, RunStore::publish).await?;
+        self.store.install(prepared, SstableStore::publish).await?;
         let loaded = load(&self.store.set())?;
         let mut state = self.state.write();
         *covered = state.moments;

@@ -52,7 +52,7 @@ impl Overlay {
     }
 
     /// Like `find`, but skips the newest tree.
-    pub fn find_frozen(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+    pub(crate) fn find_frozen(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         self.frozen
             .iter()
             .find_map(|layer| layer.tree.get(key))
@@ -60,7 +60,7 @@ impl Overlay {
     }
 
     /// Adds a cursor at `from` for every tree that is not empty.
-    pub fn add_sources(&self, from: &[u8], sources: &mut Vec<MergeSource>) {
+    pub(crate) fn add_sources(&self, from: &[u8], sources: &mut Vec<MergeSource>) {
         let trees =
             std::iter::once(&self.newest).chain(self.frozen.iter().map(|layer| &layer.tree));
         sources.extend(
@@ -91,7 +91,7 @@ impl Overlay {
     }
 
     /// The layers up to the given freeze, newest first.
-    pub fn layers_up_to(&self, moment: u64) -> Vec<Arc<Layer>> {
+    pub(crate) fn layers_up_to(&self, moment: u64) -> Vec<Arc<Layer>> {
         self.frozen
             .iter()
             .filter(|layer| layer.moment <= moment)
@@ -101,7 +101,7 @@ impl Overlay {
 
     /// Removes the layers up to the given freeze. Returns them so that their memory is freed
     /// outside any lock.
-    pub fn drop_layers(&mut self, moment: u64) -> Vec<Arc<Layer>> {
+    pub(crate) fn drop_layers(&mut self, moment: u64) -> Vec<Arc<Layer>> {
         let at = self
             .frozen
             .iter()

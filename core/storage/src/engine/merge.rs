@@ -23,10 +23,10 @@ use std::sync::Arc;
 use super::EngineError;
 use super::merge_iterator::{MergeIterator, MergeSource};
 pub use super::merger::{Merger, RateLimit};
-use super::run::{Run, RunMeta};
-use super::run_cursor::RunCursor;
-use super::run_store::{RunStore, io_error};
-use super::run_writer::RowSource;
+use super::sstable::{Sstable, SstableMeta};
+use super::sstable_cursor::SstableCursor;
+use super::sstable_store::{SstableStore, io_error};
+use super::sstable_writer::RowSource;
 
 /// The number of adjacent SSTables of similar size that triggers a merge.
 const RUNS_PER_MERGE: usize = 4;
@@ -37,16 +37,16 @@ const MAX_RUNS: usize = 8;
 const MIN_SIZE: u64 = 256 << 10;
 
 #[derive(Clone, Copy, Debug)]
-pub struct RunSize {
+pub struct SstableSize {
     pub len: u64,
     /// The number of rows, excluding tombstones.
     pub rows: u64,
     pub tombstones: u64,
 }
 
-impl RunSize {
-    fn of(meta: &RunMeta) -> RunSize {
-        RunSize {
+impl SstableSize {
+    fn of(meta: &SstableMeta) -> SstableSize {
+        SstableSize {
             len: meta.len,
             rows: meta.rows,
             tombstones: meta.tombstones,
@@ -54,22 +54,22 @@ impl RunSize {
     }
 }
 
-/// Chooses the SSTables to merge next, if any. `runs` is ordered newest first.
-pub fn choose(runs: &[RunSize]) -> Option<Range<usize>> {
-    let tombstones: u64 = runs.iter().map(|run| run.tombstones).sum();
-    let rows: u64 = runs.iter().map(|run| run.rows).sum();
-    if runs.len() > 1 && tombstones > 1000 && tombstones > rows / 4 {
-        return Some(0..runs.len());
+/// Chooses the SSTables to merge next, if any. `sstables` is ordered newest first.
+pub fn choose(sstables: &[SstableSize]) -> Option<Range<usize>> {
+    let tombstones: u64 = sstables.iter().map(|sstable| sstable.tombstones).sum();
+    let rows: u64 = sstables.iter().map(|sstable| sstable.rows).sum();
+    if sstables.len() > 1 && tombstones > 1000 && tombstones > rows / 4 {
+        return Some(0..sstables.len());
     }
-    choose_by_size(runs)
+    choose_by_size(sstables)
 }
 
-fn choose_by_size(runs: &[RunSize]) -> Option<Range<usize>> {
-    for from in 0..runs.len() {
-        let mut sum = runs[from].len.max(MIN_SIZE);
+fn choose_by_size(sstables: &[SstableSize]) -> Option<Range<usize>> {
+    for from in 0..sstables.len() {
+        let mut sum = sstables[from].len.max(MIN_SIZE);
         let mut to = from + 1;
-        while to < runs.len() && runs[to].len.max(MIN_SIZE) <= sum + sum / 2 {
-            sum += runs[to].len.max(MIN_SIZE);
+        while to < sstables.len() && sstables[to].len.max(MIN_SIZE) <= sum + sum / 2 {
+            sum += sstables[to].len.max(MIN_SIZE);
             to += 1;
         }
         if to - from >= RUNS_PER_MERGE {
@@ -77,9 +77,9 @@ fn choose_by_size(runs: &[RunSize]) -> Option<Range<usize>> {
         }
     }
     // SSTables whose sizes never match would pile up, so merge the cheapest pair.
-    let cost = |from: &usize| runs[*from].len + runs[*from + 1].len;
-    let pairs = 0..runs.len().saturating_sub(1);
-    if runs.len() > MAX_RUNS {
+    let cost = |from: &usize| sstables[*from].len + sstables[*from + 1].len;
+    let pairs = 0..sstables.len().saturating_sub(1);
+    if sstables.len() > MAX_RUNS {
         pairs.min_by_key(cost).map(|from| from..from + 2)
     } else {
         None
@@ -87,43 +87,43 @@ fn choose_by_size(runs: &[RunSize]) -> Option<Range<usize>> {
 }
 
 /// Like `choose`, but merges only among the first `idle` SSTables, into at most `space` bytes.
-fn choose_within(runs: &[RunSize], idle: usize, space: u64) -> Option<Range<usize>> {
+fn choose_within(sstables: &[SstableSize], idle: usize, space: u64) -> Option<Range<usize>> {
     (0..=idle).rev().find_map(|count| {
         // Tombstones are dropped only if the oldest SSTable is included. If it cannot be, ignore
         // the tombstone count and choose by size.
-        let range = if count == runs.len() {
-            choose(runs)
+        let range = if count == sstables.len() {
+            choose(sstables)
         } else {
-            choose_by_size(&runs[..count])
+            choose_by_size(&sstables[..count])
         }?;
-        let output = output_len(&runs[range.clone()], range.end == runs.len());
+        let output = output_len(&sstables[range.clone()], range.end == sstables.len());
         (output <= space).then_some(range)
     })
 }
 
 /// Estimates the output size, assuming that each dropped tombstone removes one row.
-fn output_len(inputs: &[RunSize], drops_tombstones: bool) -> u64 {
-    let sum = |of: fn(&RunSize) -> u64| inputs.iter().map(of).sum::<u64>();
-    let (len, rows) = (sum(|run| run.len), sum(|run| run.rows));
+fn output_len(inputs: &[SstableSize], drops_tombstones: bool) -> u64 {
+    let sum = |of: fn(&SstableSize) -> u64| inputs.iter().map(of).sum::<u64>();
+    let (len, rows) = (sum(|sstable| sstable.len), sum(|sstable| sstable.rows));
     if !drops_tombstones {
         return len;
     }
-    let kept = rows.saturating_sub(sum(|run| run.tombstones));
+    let kept = rows.saturating_sub(sum(|sstable| sstable.tombstones));
     (u128::from(len) * u128::from(kept) / u128::from(rows.max(1))) as u64
 }
 
 /// All rows of these SSTables, merged by key.
-pub fn merged(inputs: &[Arc<Run>], tombstones: bool) -> Result<MergeIterator, EngineError> {
+pub fn merged(inputs: &[Arc<Sstable>], tombstones: bool) -> Result<MergeIterator, EngineError> {
     let mut sources = Vec::with_capacity(inputs.len());
-    for run in inputs {
-        let mut cursor = RunCursor::new(run.clone(), false);
+    for sstable in inputs {
+        let mut cursor = SstableCursor::new(sstable.clone(), false);
         cursor.seek(&[])?;
-        sources.push(MergeSource::Run(Box::new(cursor)));
+        sources.push(MergeSource::Sstable(Box::new(cursor)));
     }
     Ok(MergeIterator::new(sources, &[], tombstones))
 }
 
-impl RunStore {
+impl SstableStore {
     /// Runs one merge if one is due. Returns whether a merge was due.
     pub async fn merge_once(&self, bytes_per_second: u64) -> Result<bool, EngineError> {
         self.merge_next(RateLimit::new(bytes_per_second)).await
@@ -135,18 +135,24 @@ impl RunStore {
         let space = self.disk.space(&self.dir);
         let free = space.map_err(io_error("measure the free space"))?.free;
         let copies = 1 + u64::from(self.twins);
-        let choose = |runs: &[Arc<Run>], idle| {
-            let sizes: Vec<RunSize> = runs.iter().map(|run| RunSize::of(run.meta())).collect();
+        let choose = |sstables: &[Arc<Sstable>], idle| {
+            let sizes: Vec<SstableSize> = sstables
+                .iter()
+                .map(|sstable| SstableSize::of(sstable.meta()))
+                .collect();
             choose_within(&sizes, idle, free / 2 / copies)
         };
         let Some((set, range)) = claim.take(|| self.set(), choose) else {
             return Ok(false);
         };
-        let (has_older, inputs) = (range.end < set.runs().len(), set.runs()[range].to_vec());
+        let (has_older, inputs) = (
+            range.end < set.sstables().len(),
+            set.sstables()[range].to_vec(),
+        );
         // Holding the set would keep files open that other merges replace in the meantime.
         drop(set);
         let mut rows = claim.interruptible(merged(&inputs, has_older)?);
-        match self.replace_runs(&inputs, &mut rows, limit).await {
+        match self.replace_sstables(&inputs, &mut rows, limit).await {
             Err(_) if rows.was_interrupted() => Ok(true),
             replaced => replaced.map(|()| true),
         }
@@ -156,32 +162,39 @@ impl RunStore {
     pub async fn merge_all(&self, bytes_per_second: u64) -> Result<(), EngineError> {
         let _guard = self.rewriting.lock().await;
         let set = self.set();
-        if set.runs().is_empty() {
+        if set.sstables().is_empty() {
             return Ok(());
         }
-        let (mut rows, limit) = (merged(set.runs(), false)?, RateLimit::new(bytes_per_second));
-        self.replace_runs(set.runs(), &mut rows, limit).await
+        let (mut rows, limit) = (
+            merged(set.sstables(), false)?,
+            RateLimit::new(bytes_per_second),
+        );
+        self.replace_sstables(set.sstables(), &mut rows, limit)
+            .await
     }
 
-    async fn replace_runs(
+    async fn replace_sstables(
         &self,
-        inputs: &[Arc<Run>],
+        inputs: &[Arc<Sstable>],
         rows: &mut dyn RowSource,
         mut limit: RateLimit,
     ) -> Result<(), EngineError> {
-        let output = self.write_run(rows, Some(&mut limit)).await?;
-        let gone: Vec<_> = inputs.iter().map(|run| run.meta().id).collect();
+        let output = self.write_sstable(rows, Some(&mut limit)).await?;
+        let gone: Vec<_> = inputs.iter().map(|sstable| sstable.meta().id).collect();
         let replace = |manifest: &mut super::manifest::EngineManifest| {
             // Checkpoints and merges may have changed the newer SSTables, but the inputs are still
             // adjacent.
-            let is_inputs = |runs: &[RunMeta]| runs.iter().map(|run| &run.id).eq(&gone);
-            let at = manifest.runs.windows(gone.len()).position(is_inputs);
+            let is_inputs =
+                |sstables: &[SstableMeta]| sstables.iter().map(|sstable| &sstable.id).eq(&gone);
+            let at = manifest.sstables.windows(gone.len()).position(is_inputs);
             let at = at.expect(
                 "only a merge or an install removes SSTables, and this merge has claimed its inputs",
             );
-            manifest.runs.splice(at..at + gone.len(), output);
+            manifest.sstables.splice(at..at + gone.len(), output);
         };
-        self.switch(replace, RunStore::publish).await.map(|_| ())
+        self.switch(replace, SstableStore::publish)
+            .await
+            .map(|_| ())
     }
 }
 
@@ -190,9 +203,9 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn sizes(lens: &[u64]) -> Vec<RunSize> {
+    fn sizes(lens: &[u64]) -> Vec<SstableSize> {
         lens.iter()
-            .map(|len| RunSize {
+            .map(|len| SstableSize {
                 len: len << 20,
                 rows: len * 1000,
                 tombstones: 0,
@@ -215,46 +228,49 @@ mod tests {
 
     #[test]
     fn many_deletes_lead_to_a_full_merge() {
-        let mut runs = sizes(&[1, 100]);
-        runs[0].tombstones = 50_000;
-        assert_eq!(choose(&runs), Some(0..2));
+        let mut sstables = sizes(&[1, 100]);
+        sstables[0].tombstones = 50_000;
+        assert_eq!(choose(&sstables), Some(0..2));
     }
 
     #[test]
     fn tombstones_above_a_running_merge_are_not_rewritten_repeatedly() {
-        let mut runs = sizes(&[1, 20, 400, 400, 400, 400]);
-        runs[1].tombstones = 1_000_000;
-        assert_eq!(choose_within(&runs, 6, u64::MAX), Some(0..6));
-        assert_eq!(choose_within(&runs, 2, u64::MAX), None);
+        let mut sstables = sizes(&[1, 20, 400, 400, 400, 400]);
+        sstables[1].tombstones = 1_000_000;
+        assert_eq!(choose_within(&sstables, 6, u64::MAX), Some(0..6));
+        assert_eq!(choose_within(&sstables, 2, u64::MAX), None);
     }
 
     /// With ten thousand checkpoints of equal size, the number of SSTables stays small and each
     /// byte is rewritten only a few times.
     #[test]
     fn read_and_write_amplification_stay_bounded() {
-        let (mut runs, mut rewritten, mut most) = (Vec::new(), 0, 0);
+        let (mut sstables, mut rewritten, mut most) = (Vec::new(), 0, 0);
         for _ in 0..10_000 {
-            runs.insert(
+            sstables.insert(
                 0,
-                RunSize {
+                SstableSize {
                     len: 7 << 20,
                     rows: 50_000,
                     tombstones: 0,
                 },
             );
-            while let Some(range) = choose(&runs) {
-                let len: u64 = runs[range.clone()].iter().map(|run| run.len).sum();
+            while let Some(range) = choose(&sstables) {
+                let len: u64 = sstables[range.clone()]
+                    .iter()
+                    .map(|sstable| sstable.len)
+                    .sum();
                 rewritten += len;
-                runs.splice(
+                sstables.splice(
                     range,
-                    [RunSize {
+                    [SstableSize {
                         len,
                         rows: len / 150,
                         tombstones: 0,
                     }],
                 );
             }
-            most = most.max(runs.len());
+            most = most.max(sstables.len());
         }
         assert!(most <= MAX_RUNS + 4, "{most} runs");
         let times = rewritten as f64 / (10_000.0 * (7 << 20) as f64);

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use super::EngineError;
 use super::gaps::{Gap, ViewGaps};
 use super::row::MemtableRow;
-use super::run_cursor::RunCursor;
-use super::run_writer::RowSource;
+use super::sstable_cursor::SstableCursor;
+use super::sstable_writer::RowSource;
 use super::tree::TreeCursor;
 
 /// Consecutive tombstones that a scan steps over before it looks for a gap.
@@ -30,28 +30,28 @@ const MAX_REPORTED: u32 = 256;
 
 pub enum MergeSource {
     Tree(TreeCursor),
-    Run(Box<RunCursor>),
+    Sstable(Box<SstableCursor>),
 }
 
 impl MergeSource {
     fn on_row(&self) -> bool {
         match self {
             MergeSource::Tree(cursor) => cursor.row().is_some(),
-            MergeSource::Run(cursor) => cursor.on_row(),
+            MergeSource::Sstable(cursor) => cursor.on_row(),
         }
     }
 
     fn key(&self) -> &[u8] {
         match self {
             MergeSource::Tree(cursor) => cursor.row().map_or(&[], MemtableRow::key),
-            MergeSource::Run(cursor) => cursor.key(),
+            MergeSource::Sstable(cursor) => cursor.key(),
         }
     }
 
     fn row(&self) -> Option<&[u8]> {
         match self {
             MergeSource::Tree(cursor) => cursor.row().and_then(MemtableRow::value),
-            MergeSource::Run(cursor) => cursor.row(),
+            MergeSource::Sstable(cursor) => cursor.row(),
         }
     }
 
@@ -63,14 +63,14 @@ impl MergeSource {
                 .row()
                 .and_then(MemtableRow::value)
                 .map(Bytes::copy_from_slice),
-            MergeSource::Run(cursor) => cursor.shared_row(),
+            MergeSource::Sstable(cursor) => cursor.shared_row(),
         }
     }
 
     fn advance(&mut self) -> Result<(), EngineError> {
         match self {
             MergeSource::Tree(cursor) => cursor.advance(),
-            MergeSource::Run(cursor) => cursor.advance()?,
+            MergeSource::Sstable(cursor) => cursor.advance()?,
         }
         Ok(())
     }
@@ -79,7 +79,7 @@ impl MergeSource {
     fn skip_to(&mut self, key: &[u8]) -> Result<(), EngineError> {
         match self {
             MergeSource::Tree(cursor) => cursor.skip_to(key),
-            MergeSource::Run(cursor) => cursor.skip_to(key)?,
+            MergeSource::Sstable(cursor) => cursor.skip_to(key)?,
         }
         Ok(())
     }

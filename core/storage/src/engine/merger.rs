@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 use super::EngineError;
-use super::run_store::RunStore;
+use super::sstable_store::SstableStore;
 
 /// Up to this much time spent working is credited against the rate limit.
 const MAX_CREDIT: Duration = Duration::from_millis(100);
@@ -76,7 +76,7 @@ impl RateLimit {
 pub struct Merger {
     bytes_per_second: u64,
     threads: usize,
-    queue: Mutex<Vec<Weak<RunStore>>>,
+    queue: Mutex<Vec<Weak<SstableStore>>>,
     wake: Notify,
     closed: AtomicBool,
 }
@@ -88,7 +88,6 @@ impl Merger {
     }
 
     /// Like `new`. `run` starts all threads but the first.
-    #[doc(hidden)]
     pub fn with_threads(bytes_per_second: u64, threads: usize) -> Arc<Merger> {
         Arc::new(Merger {
             bytes_per_second,
@@ -100,7 +99,7 @@ impl Merger {
     }
 
     /// Queues a store that has a new SSTable.
-    pub fn ask(&self, store: &Arc<RunStore>) {
+    pub fn ask(&self, store: &Arc<SstableStore>) {
         let mut queue = self.queue.lock();
         if !queue
             .iter()
@@ -118,14 +117,9 @@ impl Merger {
         self.wake.notify_one();
     }
 
-    /// Runs merges until the merger is closed. This blocks on a real disk, so run it on an env
-    /// thread.
-    pub async fn run(self: Arc<Self>) {
-        self.run_as_job(Jobs::default()).await;
-    }
-
-    /// Like `run`, and reports each store whose last merge failed to `jobs`.
-    pub async fn run_as_job(self: Arc<Self>, jobs: Jobs) {
+    /// Runs merges until the merger is closed, and reports each store whose last merge failed to `jobs`.
+    /// This blocks on a real disk, so run it on an env thread.
+    pub async fn run(self: Arc<Self>, jobs: Jobs) {
         let failures = Arc::new(Failures {
             jobs,
             by_store: Mutex::default(),
@@ -133,7 +127,7 @@ impl Merger {
         let limit = RateLimit::new(self.bytes_per_second);
         // A merge gets a thread of its own if one is spare, and otherwise shares this one.
         let spare = Arc::new(Semaphore::new(self.threads.saturating_sub(1)));
-        let start = |store: Arc<RunStore>| {
+        let start = |store: Arc<SstableStore>| {
             let merge = self
                 .clone()
                 .merge(store.clone(), limit.share(), failures.clone());
@@ -160,7 +154,7 @@ impl Merger {
     /// Until then, reads touch more SSTables.
     async fn merge(
         self: Arc<Self>,
-        store: Arc<RunStore>,
+        store: Arc<SstableStore>,
         limit: RateLimit,
         failures: Arc<Failures>,
     ) {
@@ -176,7 +170,7 @@ impl Merger {
 struct MergeThread(JoinHandle<()>);
 
 impl MergeThread {
-    async fn join(mut self, store: Arc<RunStore>, failures: Arc<Failures>) {
+    async fn join(mut self, store: Arc<SstableStore>, failures: Arc<Failures>) {
         if let Err(error) = (&mut self.0).await {
             let error = EngineError::GivenUp(format!("a merge did not finish: {error}"));
             failures.report(&store, Some(&error));
@@ -194,11 +188,11 @@ impl Drop for MergeThread {
 /// clear the failure.
 struct Failures {
     jobs: Jobs,
-    by_store: Mutex<Vec<(Weak<RunStore>, Job)>>,
+    by_store: Mutex<Vec<(Weak<SstableStore>, Job)>>,
 }
 
 impl Failures {
-    fn report(&self, store: &Arc<RunStore>, error: Option<&EngineError>) {
+    fn report(&self, store: &Arc<SstableStore>, error: Option<&EngineError>) {
         let mut by_store = self.by_store.lock();
         by_store.retain(|(known, _)| known.strong_count() > 0);
         let store_id = Arc::downgrade(store);
@@ -227,7 +221,7 @@ mod tests {
     use super::super::block_cache::BlockCache;
     use super::super::budget::OverlayBudget;
     use super::super::native::Native;
-    use super::super::run_store::{IfMissing, StoreOptions};
+    use super::super::sstable_store::{IfMissing, StoreOptions};
     use super::super::{Engine, EngineBatch, View, digest};
     use super::*;
 
@@ -248,7 +242,7 @@ mod tests {
         opened.await.unwrap()
     }
 
-    async fn add_run(engine: &Native, keys: std::ops::Range<u32>, row: Option<Bytes>) {
+    async fn add_sstable(engine: &Native, keys: std::ops::Range<u32>, row: Option<Bytes>) {
         let change = |key: u32| (Bytes::copy_from_slice(&key.to_be_bytes()), row.clone());
         let batch = EngineBatch {
             changes: keys.map(change).collect(),
@@ -263,7 +257,7 @@ mod tests {
         let engine = open(disk, "large", merger).await;
         for run in 0..4 {
             let keys = run * LARGE_RUN..(run + 1) * LARGE_RUN;
-            add_run(&engine, keys, Some(vec![7; 4096].into())).await;
+            add_sstable(&engine, keys, Some(vec![7; 4096].into())).await;
         }
         engine
     }
@@ -274,21 +268,29 @@ mod tests {
             let (disk, merger) = (SimDisk::new(1), Merger::new(RATE));
             let large = large_store(&disk, &merger).await;
             let small = open(&disk, "small", &merger).await;
-            task::spawn_thread("merge", merger.clone().run());
+            task::spawn_thread("merge", merger.clone().run(Default::default()));
             for key in 0..30 {
                 clock::sleep(Duration::from_millis(100)).await;
-                add_run(&large, key..key + 1, None).await;
-                add_run(&small, key..key + 1, Some("row".into())).await;
+                add_sstable(&large, key..key + 1, None).await;
+                add_sstable(&small, key..key + 1, Some("row".into())).await;
             }
             assert!(
                 large.written().merges < 1 << 20,
                 "the long merge has already finished"
             );
-            assert!(small.durable().runs <= 4, "{}", small.durable().runs);
-            assert!(large.durable().runs <= 4 + 4, "{}", large.durable().runs);
+            assert!(
+                small.durable().sstables <= 4,
+                "{}",
+                small.durable().sstables
+            );
+            assert!(
+                large.durable().sstables <= 4 + 4,
+                "{}",
+                large.durable().sstables
+            );
 
             clock::sleep(Duration::from_secs(60)).await;
-            assert!(large.durable().runs <= 4);
+            assert!(large.durable().sstables <= 4);
             for key in 0..40u32 {
                 let row = large.get(&key.to_be_bytes()).unwrap();
                 assert_eq!(row.is_some(), key >= 30, "key {key}");
@@ -306,17 +308,17 @@ mod tests {
                 large_store(&disk, &merger).await,
                 large_store(&other_disk, &merger).await,
             ];
-            let runs = || stores.each_ref().map(|store| store.durable().runs);
-            let merging = task::spawn_thread("merge", merger.clone().run());
+            let sstables = || stores.each_ref().map(|store| store.durable().sstables);
+            let merging = task::spawn_thread("merge", merger.clone().run(Default::default()));
             clock::sleep(Duration::from_secs(24)).await;
             merging.abort();
             clock::sleep(Duration::from_secs(60)).await;
-            assert_eq!(runs(), [4, 4]);
+            assert_eq!(sstables(), [4, 4]);
 
             stores.iter().for_each(|store| merger.ask(store.store()));
-            task::spawn_thread("merge", merger.clone().run());
+            task::spawn_thread("merge", merger.clone().run(Default::default()));
             clock::sleep(Duration::from_secs(40)).await;
-            assert_eq!(runs(), [1, 1]);
+            assert_eq!(sstables(), [1, 1]);
         });
     }
 
@@ -325,12 +327,12 @@ mod tests {
         sim::run(1, async {
             let (disk, merger) = (SimDisk::new(1), Merger::new(RATE));
             let large = large_store(&disk, &merger).await;
-            task::spawn_thread("merge", merger.clone().run());
+            task::spawn_thread("merge", merger.clone().run(Default::default()));
             clock::sleep(Duration::from_secs(1)).await;
             let repaired = clock::timeout(Duration::from_secs(2), large.repair()).await;
             repaired.expect("the repair waited for the merge").unwrap();
             clock::sleep(Duration::from_secs(60)).await;
-            assert_eq!(large.durable().runs, 1, "the merge began again");
+            assert_eq!(large.durable().sstables, 1, "the merge began again");
         });
     }
 
@@ -347,12 +349,12 @@ mod tests {
             let large = large_store(&disk, &merger).await;
             let small = open(&disk, "small", &merger).await;
             disk.fail_next_on(OpKind::Write, "large", Fault::Eio);
-            task::spawn_thread("merge", merger.clone().run_as_job(jobs.clone()));
+            task::spawn_thread("merge", merger.clone().run(jobs.clone()));
             clock::sleep(Duration::from_secs(5)).await;
-            add_run(&small, 0..1, None).await;
+            add_sstable(&small, 0..1, None).await;
             clock::sleep(Duration::from_secs(5)).await;
             assert_eq!(failing(), 1);
-            add_run(&large, 0..1, None).await;
+            add_sstable(&large, 0..1, None).await;
             clock::sleep(Duration::from_secs(5)).await;
             assert_eq!(failing(), 0);
         });
@@ -368,10 +370,10 @@ mod tests {
             disk.set_capacity(space.capacity - space.free + (6 << 20));
             assert!(!large.store().merge_once(0).await.unwrap());
             for key in 0..4 {
-                add_run(&large, key..key + 1, None).await;
+                add_sstable(&large, key..key + 1, None).await;
             }
             assert!(large.store().merge_once(0).await.unwrap());
-            assert_eq!(large.durable().runs, 5, "the small runs are merged");
+            assert_eq!(large.durable().sstables, 5, "the small runs are merged");
         });
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! The log is the source of truth: an engine can be rebuilt from a checkpoint and the log at any
 //! time. There are three engines, which share one checkpoint format:
-//! * `native`, the default: immutable SSTables (`run` in the code) under a memtable (`memtable`);
+//! * `native`, the default: immutable SSTables under a memtable (`memtable`);
 //! * `memory`: all rows in memory;
 //! * `database_engine`: reads go to sled or RocksDB instead of the SSTables.
 //!
@@ -59,14 +59,14 @@ mod rewrite_lock;
 pub mod rocksdb_table;
 pub mod row;
 pub mod row_block;
-pub mod run;
-pub mod run_cursor;
-mod run_index;
-pub mod run_set;
-pub mod run_store;
-pub mod run_writer;
 pub mod skip_scan;
 pub mod sled_table;
+pub mod sstable;
+pub mod sstable_cursor;
+mod sstable_index;
+pub mod sstable_set;
+pub mod sstable_store;
+pub mod sstable_writer;
 mod store_open;
 pub mod table;
 mod table_directory;
@@ -83,7 +83,7 @@ use futures::future::BoxFuture;
 use incoming::ReceivedCheckpoint;
 use minikv_base::types::KvError;
 use repair::ScrubPosition;
-use run_store::BytesWritten;
+use sstable_store::BytesWritten;
 
 /// An engine failure. A key that cannot be read is never reported as absent.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -135,7 +135,6 @@ pub trait View: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
     /// Passes the position and row of each key that exists to `found`, in any order. It is fastest
     /// for ascending keys. `found` must not use the engine.
-    #[doc(hidden)]
     fn get_many(
         &self,
         keys: &[&[u8]],
@@ -182,7 +181,7 @@ pub struct CheckpointInfo {
     /// The number of its manifest, which increases with every switch.
     pub generation: u64,
     pub applied: Option<Bytes>,
-    pub runs: usize,
+    pub sstables: usize,
     /// Total size of the SSTables, excluding mirror copies.
     pub bytes: u64,
     /// See the module `digest`.

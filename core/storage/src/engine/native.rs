@@ -1,5 +1,4 @@
-//! The default engine: immutable SSTables under a memtable. It has no write-ahead log of its own,
-//! because the node's log keeps every entry until a checkpoint has made its rows durable.
+//! The default engine: its reads, writes and checkpoints.
 //!
 //! Always true:
 //! * readers check the memtable before the SSTables, and a checkpoint publishes its SSTable before
@@ -8,7 +7,7 @@
 //! * checkpoints become durable in the order in which they were captured. A checkpoint is not
 //!   written if a later one already covers it.
 //!
-//! Elsewhere: files (`run_store`), when a checkpoint is due (`group`), merging (`merge::Merger`).
+//! Elsewhere: files (`sstable_store`), when a checkpoint is due (`group`), merging (`merge::Merger`).
 
 use std::sync::{Arc, Weak};
 
@@ -28,8 +27,8 @@ use super::merge::Merger;
 use super::merge_iterator::{MergeIterator, MergeSource};
 use super::repair::ScrubPosition;
 use super::row::MemtableRow;
-use super::run_set::{RunSet, failed};
-use super::run_store::{BytesWritten, RunStore, StoreOptions};
+use super::sstable_set::{SstableSet, failed};
+use super::sstable_store::{BytesWritten, SstableStore, StoreOptions};
 use super::{
     BeforeDurable, CheckpointInfo, Engine, EngineBatch, EngineError, RowIter, View, on_env_thread,
 };
@@ -37,12 +36,23 @@ use super::{
 /// A reported gap with more new rows is dropped, because excluding them blocks reads and writes.
 const MAX_WRITTEN_INTO_GAP: usize = 256;
 
-/// One group's rows.
+/// A log-structured merge tree (LSM tree) of one group's rows: immutable SSTables under a memtable. A read returns the
+/// first row that it finds, from the top:
+///
+/// | Layer         | Entries  | `a` | `b`       | `c` |
+/// |---------------|----------|-----|-----------|-----|
+/// | memtable      | 21 to 25 |     | tombstone |     |
+/// | newer SSTable | 11 to 20 | 2   |           |     |
+/// | older SSTable | 1 to 10  | 1   | 1         | 1   |
+/// | `get` returns |          | 2   | `None`    | 1   |
+///
+/// A checkpoint would write the memtable as a third SSTable. A crash before that loses the memtable, and entries 21 to
+/// 25 are applied again from the node's log. So, unlike RocksDB, the engine needs no write-ahead log of its own.
 #[derive(Clone)]
 pub struct Native(Arc<Inner>);
 
 struct Inner {
-    store: Arc<RunStore>,
+    store: Arc<SstableStore>,
     recent: RwLock<Recent>,
     budget: BudgetShare,
     merger: Arc<Merger>,
@@ -110,7 +120,7 @@ impl Native {
         budget: Arc<OverlayBudget>,
         merger: Arc<Merger>,
     ) -> Result<Native, EngineError> {
-        let store = RunStore::open(options, StoreKind::Rows).await?;
+        let store = SstableStore::open(options, StoreKind::Rows).await?;
         let set = store.set();
         let overlay = Overlay {
             applied: set.manifest().applied.clone(),
@@ -127,7 +137,7 @@ impl Native {
         })))
     }
 
-    pub fn store(&self) -> &Arc<RunStore> {
+    pub fn store(&self) -> &Arc<SstableStore> {
         &self.0.store
     }
 }
@@ -223,20 +233,20 @@ impl Inner {
             .map(|layer| MergeSource::Tree(layer.tree.seek(&[])))
             .collect();
         // There are no rows below the first SSTable, so it needs no tombstones.
-        let below = !self.store.set().runs().is_empty();
-        let run = self
+        let below = !self.store.set().sstables().is_empty();
+        let sstable = self
             .store
-            .write_run(&mut MergeIterator::new(sources, &[], below), None)
+            .write_sstable(&mut MergeIterator::new(sources, &[], below), None)
             .await?;
         let set = self.store.set();
         let known = set.manifest();
-        if run.is_some() || known.applied != moment.applied || known.digest != moment.digest {
+        if sstable.is_some() || known.applied != moment.applied || known.digest != moment.digest {
             let change = |manifest: &mut super::manifest::EngineManifest| {
-                manifest.runs.splice(0..0, run);
+                manifest.sstables.splice(0..0, sstable);
                 manifest.applied = moment.applied;
                 manifest.digest = moment.digest;
             };
-            self.store.switch(change, RunStore::publish).await?;
+            self.store.switch(change, SstableStore::publish).await?;
         }
         *covered = moment.number;
         let gone = self.drop_layers(moment.number);
@@ -256,7 +266,7 @@ impl Inner {
     async fn install(&self, prepared: ReceivedCheckpoint) -> Result<CheckpointInfo, EngineError> {
         let mut covered = self.covered.lock().await;
         let mut replaced = None;
-        let publish = |slot: &RwLock<Arc<RunSet>>, set: Arc<RunSet>| {
+        let publish = |slot: &RwLock<Arc<SstableSet>>, set: Arc<SstableSet>| {
             let _guard = self.writing.lock();
             let mut recent = self.recent.write();
             // A checkpoint that was captured before the install must not overwrite the installed
@@ -318,17 +328,17 @@ impl View for Native {
     }
 
     fn scan<'a>(&'a self, from: &[u8], to: &[u8]) -> RowIter<'a> {
-        self.moment().rows(from, to)
+        self.consistent_view().rows(from, to)
     }
 
     fn merged(&self, from: &[u8], to: &[u8]) -> Option<Result<MergeIterator, EngineError>> {
-        self.moment().merged(from, to)
+        self.consistent_view().merged(from, to)
     }
 }
 
 impl Native {
     /// The memtable, gaps and SSTables are consistent: an install changes all under one lock.
-    fn moment(&self) -> NativeView {
+    fn consistent_view(&self) -> NativeView {
         let recent = self.0.recent.read();
         NativeView {
             overlay: recent.overlay.clone(),
@@ -340,13 +350,13 @@ impl Native {
 
 struct NativeView {
     overlay: Overlay,
-    set: Arc<RunSet>,
+    set: Arc<SstableSet>,
     gaps: ViewGaps,
 }
 
 impl NativeView {
     fn iterator(&self, from: &[u8], to: &[u8]) -> Result<MergeIterator, EngineError> {
-        let mut sources = Vec::with_capacity(2 + self.set.runs().len());
+        let mut sources = Vec::with_capacity(2 + self.set.sstables().len());
         self.overlay.add_sources(from, &mut sources);
         self.set.add_sources(from, to, true, &mut sources)?;
         Ok(MergeIterator::with_gaps(sources, to, self.gaps.clone()))
@@ -379,7 +389,7 @@ impl View for NativeView {
 
 impl Engine for Native {
     fn view(&self) -> Box<dyn View> {
-        Box::new(self.moment())
+        Box::new(self.consistent_view())
     }
 
     fn write(&self, batch: EngineBatch) -> Result<(), EngineError> {
@@ -456,7 +466,7 @@ impl Engine for Native {
 
 /// Planted bug: the rows that were written before an install shadow the installed ones.
 #[cfg(feature = "planted")]
-fn keep_old_overlay(overlay: &mut Overlay, slot: &RwLock<Arc<RunSet>>, set: Arc<RunSet>) {
+fn keep_old_overlay(overlay: &mut Overlay, slot: &RwLock<Arc<SstableSet>>, set: Arc<SstableSet>) {
     overlay.applied = set.manifest().applied.clone();
     overlay.digest = set.manifest().digest;
     *slot.write() = set;
@@ -469,7 +479,7 @@ mod tests {
     use minikv_sim::{self as sim, Machine, OpKind, SimDisk};
 
     use super::super::block_cache::BlockCache;
-    use super::super::run_store::IfMissing;
+    use super::super::sstable_store::IfMissing;
     use super::*;
 
     /// As on a node: checkpoints when the budget is used up, background merges, reads in between.
@@ -479,7 +489,7 @@ mod tests {
             let disk = SimDisk::new(1);
             disk.plant_dir("/data").unwrap();
             let (budget, merger) = (OverlayBudget::new(200 << 10), Merger::new(50 << 20));
-            let merging = task::spawn_thread("merge", merger.clone().run());
+            let merging = task::spawn_thread("merge", merger.clone().run(Default::default()));
             let options = StoreOptions {
                 disk: disk.env().disk,
                 dir: "/data/g1".into(),
@@ -506,8 +516,11 @@ mod tests {
                 }
             }
             clock::sleep(std::time::Duration::from_secs(60)).await;
-            let runs = engine.durable().runs;
-            assert!(engine.durable().generation > 10 && runs < 8, "{runs} runs");
+            let sstables = engine.durable().sstables;
+            assert!(
+                engine.durable().generation > 10 && sstables < 8,
+                "{sstables} runs"
+            );
             assert!((0..20_000).all(|n| engine.get(&key(n)).unwrap().unwrap()[0] == n as u8));
             assert_eq!(
                 super::super::digest::recompute(&engine).unwrap(),

@@ -15,22 +15,22 @@ use futures::future::BoxFuture;
 use minikv_base::env::disk::Open;
 
 use super::EngineError;
-use super::block::RunId;
+use super::block::SstableId;
 use super::damage::{RepairedFile, damaged};
 use super::manifest::{CurrentFile, EngineManifest};
-use super::run::Run;
-use super::run_store::{RunStore, current_name, io_error};
+use super::sstable::Sstable;
+use super::sstable_store::{SstableStore, current_name, io_error};
 use super::store_open::read_file;
 
 /// A scrubber's progress. It identifies the SSTable by ID, because SSTables are added and removed
 /// during a scrub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ScrubPosition {
-    run: Option<RunId>,
+    sstable: Option<SstableId>,
     at: u64,
 }
 
-impl RunStore {
+impl SstableStore {
     /// Verifies the next block in every copy and records damage. Returns the bytes read, or `None`
     /// at the end. The caller limits the rate.
     pub fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
@@ -38,24 +38,27 @@ impl RunStore {
             self.scrub_manifest();
         }
         let set = self.set();
-        let wanted = |run: &&std::sync::Arc<Run>| match position.run {
-            Some(id) => run.meta().id > id || (run.meta().id == id && position.at < run.meta().len),
+        let wanted = |sstable: &&std::sync::Arc<Sstable>| match position.sstable {
+            Some(id) => {
+                sstable.meta().id > id
+                    || (sstable.meta().id == id && position.at < sstable.meta().len)
+            }
             None => true,
         };
-        let run = set
-            .runs()
+        let sstable = set
+            .sstables()
             .iter()
             .filter(wanted)
-            .min_by_key(|run| run.meta().id)?;
-        let at = if position.run == Some(run.meta().id) {
+            .min_by_key(|sstable| sstable.meta().id)?;
+        let at = if position.sstable == Some(sstable.meta().id) {
             position.at
         } else {
             0
         };
         // If a block is damaged in every copy, the start of the next one cannot be found.
-        let next = run.scrub_block(at).unwrap_or(run.meta().len);
+        let next = sstable.scrub_block(at).unwrap_or(sstable.meta().len);
         *position = ScrubPosition {
-            run: Some(run.meta().id),
+            sstable: Some(sstable.meta().id),
             at: next,
         };
         Some(next - at)
@@ -69,13 +72,16 @@ impl RunStore {
             return;
         };
         let set = self.set();
-        let runs = set.manifest.runs.iter();
-        let run_lengths: BTreeMap<String, u64> = runs
-            .flat_map(|run| [false, true].map(|twin| (run.file_name(twin), run.len)))
+        let sstables = set.manifest.sstables.iter();
+        let sstable_lengths: BTreeMap<String, u64> = sstables
+            .flat_map(|sstable| [false, true].map(|twin| (sstable.file_name(twin), sstable.len)))
             .collect();
         for name in self.files_of(&set.manifest) {
             let opened = self.disk.open(&self.dir.join(&name), Open::Read);
-            let what = match (opened.and_then(|file| file.len()), run_lengths.get(&name)) {
+            let what = match (
+                opened.and_then(|file| file.len()),
+                sstable_lengths.get(&name),
+            ) {
                 (Err(error), _) if error.kind() == io::ErrorKind::NotFound => {
                     "is missing".to_owned()
                 }
@@ -126,13 +132,13 @@ impl RunStore {
             self.restore_directory().await?;
             let mut manifests = false;
             for damage in self.damage().into_iter().filter(|damage| damage.repairable) {
-                let run = set.runs().iter().find_map(|run| {
+                let sstable = set.sstables().iter().find_map(|sstable| {
                     let copy =
-                        (0..=1).find(|copy| run.meta().file_name(*copy == 1) == damage.file)?;
-                    Some((run, copy))
+                        (0..=1).find(|copy| sstable.meta().file_name(*copy == 1) == damage.file)?;
+                    Some((sstable, copy))
                 });
-                match run {
-                    Some((run, copy)) => match self.rewrite(run, copy).await {
+                match sstable {
+                    Some((sstable, copy)) => match self.rewrite(sstable, copy).await {
                         Err(error) if error.is_damage() => {
                             self.damage_list
                                 .note(&damage.file, &error.to_string(), false);
@@ -146,7 +152,7 @@ impl RunStore {
                 }
             }
             if manifests {
-                self.switch(|_| {}, RunStore::publish).await?;
+                self.switch(|_| {}, SstableStore::publish).await?;
             }
             Ok(self.repaired().split_off(before))
         })
@@ -171,13 +177,13 @@ impl RunStore {
     }
 
     /// Rewrites one copy of an SSTable, taking each block from a copy in which it is intact.
-    async fn rewrite(&self, run: &Run, copy: usize) -> Result<(), EngineError> {
-        let name = run.meta().file_name(copy == 1);
+    async fn rewrite(&self, sstable: &Sstable, copy: usize) -> Result<(), EngineError> {
+        let name = sstable.meta().file_name(copy == 1);
         let new = format!("{name}.new");
         let file = self.create(&new)?;
         let (mut at, mut crc) = (0, Digest::new(CrcAlgorithm::Crc64Nvme));
-        while at < run.meta().len {
-            let block = run.raw_block(at)?;
+        while at < sstable.meta().len {
+            let block = sstable.raw_block(at)?;
             crc.update(&block);
             let (begin, parts) = (at, [block]);
             at += parts[0].len() as u64;
@@ -185,7 +191,7 @@ impl RunStore {
                 .await
                 .map_err(io_error(format!("write {new}")))?;
         }
-        if crc.finalize() != run.meta().crc64 {
+        if crc.finalize() != sstable.meta().crc64 {
             return Err(damaged(
                 name,
                 "its blocks are valid, but its checksum does not match the manifest",
@@ -203,7 +209,7 @@ impl RunStore {
             .disk
             .open(&to, Open::Read)
             .map_err(io_error(format!("open {name}")))?;
-        run.replace_copy(copy, file);
+        sstable.replace_copy(copy, file);
         self.damage_list.note_repaired(&name);
         Ok(())
     }
@@ -221,7 +227,7 @@ mod tests {
     use super::super::budget::OverlayBudget;
     use super::super::merge::Merger;
     use super::super::native::Native;
-    use super::super::run_store::{IfMissing, StoreOptions};
+    use super::super::sstable_store::{IfMissing, StoreOptions};
     use super::super::{Engine, EngineBatch, View};
     use super::*;
 
@@ -258,7 +264,7 @@ mod tests {
             assert_eq!(engine.damage().len(), 2, "an SSTable and its mirror copy");
             let gone = engine
                 .store()
-                .switch(|all| all.runs.clear(), RunStore::publish);
+                .switch(|all| all.sstables.clear(), SstableStore::publish);
             gone.await.unwrap();
             assert_eq!(engine.damage(), []);
             cannot_read(&*reader);

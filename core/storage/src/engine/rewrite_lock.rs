@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::EngineError;
-use super::block::RunId;
+use super::block::SstableId;
 use super::merge_iterator::MergeIterator;
-use super::run::Run;
-use super::run_set::RunSet;
-use super::run_writer::RowSource;
+use super::sstable::Sstable;
+use super::sstable_set::SstableSet;
+use super::sstable_writer::RowSource;
 
 #[derive(Default)]
 pub(super) struct RewriteLock {
@@ -24,7 +24,7 @@ pub(super) struct RewriteLock {
     /// Counts the callers waiting in `lock`: each holds a clone of this `Arc`.
     waiting: Arc<()>,
     /// The newest input SSTable of each merge in progress.
-    claimed: Mutex<BTreeSet<RunId>>,
+    claimed: Mutex<BTreeSet<SstableId>>,
 }
 
 impl RewriteLock {
@@ -48,7 +48,7 @@ impl RewriteLock {
 pub(super) struct MergeClaim<'a> {
     _shared: RwLockReadGuard<'a, ()>,
     of: &'a RewriteLock,
-    newest: Option<RunId>,
+    newest: Option<SstableId>,
 }
 
 impl MergeClaim<'_> {
@@ -56,15 +56,18 @@ impl MergeClaim<'_> {
     /// available ones: those newer than the inputs of all other merges.
     pub(super) fn take(
         &mut self,
-        current: impl FnOnce() -> Arc<RunSet>,
-        choose: impl FnOnce(&[Arc<Run>], usize) -> Option<Range<usize>>,
-    ) -> Option<(Arc<RunSet>, Range<usize>)> {
+        current: impl FnOnce() -> Arc<SstableSet>,
+        choose: impl FnOnce(&[Arc<Sstable>], usize) -> Option<Range<usize>>,
+    ) -> Option<(Arc<SstableSet>, Range<usize>)> {
         let mut claimed = self.of.claimed.lock();
         // An earlier set might list the inputs of a merge that has ended on another thread since.
         let set = current();
-        let is_idle = |run: &&Arc<Run>| !claimed.contains(&run.meta().id);
-        let range = choose(set.runs(), set.runs().iter().take_while(is_idle).count())?;
-        self.newest = Some(set.runs()[range.start].meta().id);
+        let is_idle = |sstable: &&Arc<Sstable>| !claimed.contains(&sstable.meta().id);
+        let range = choose(
+            set.sstables(),
+            set.sstables().iter().take_while(is_idle).count(),
+        )?;
+        self.newest = Some(set.sstables()[range.start].meta().id);
         claimed.extend(self.newest);
         Some((set, range))
     }

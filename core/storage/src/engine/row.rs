@@ -65,7 +65,7 @@ impl MemtableRow {
 }
 
 /// Length of the longest common prefix.
-pub fn shared_prefix(a: &[u8], b: &[u8]) -> usize {
+pub(crate) fn shared_prefix(a: &[u8], b: &[u8]) -> usize {
     let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
     let mut shared = 0;
     for (x, y) in words {

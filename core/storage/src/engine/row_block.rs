@@ -22,7 +22,7 @@ use super::row::shared_prefix;
 const RESTART_EVERY: u32 = 8;
 
 /// Appends a LEB128 number.
-pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -32,7 +32,7 @@ pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
 
 /// Reads a LEB128 number at `*at` and advances `*at`. Returns `None` if it is truncated or too
 /// long.
-pub fn take_varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
+pub(crate) fn take_varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
         let byte = *bytes.get(*at)?;
@@ -238,7 +238,7 @@ impl RowBlock {
     }
 
     /// The row of the first key not less than `key`.
-    pub fn at_or_after(&self, key: &[u8]) -> Result<Option<Range<usize>>, BadBlock> {
+    pub(crate) fn at_or_after(&self, key: &[u8]) -> Result<Option<Range<usize>>, BadBlock> {
         Ok(self.lower_bound(key)?.and_then(|(_, entry)| entry.row))
     }
 
@@ -281,7 +281,7 @@ impl RowsCursor {
     }
 
     /// Leaves the block, so that the cursor is not on any row.
-    pub fn enter_nothing(&mut self) {
+    pub(crate) fn enter_nothing(&mut self) {
         self.enter(RowBlock {
             body: Bytes::new(),
             entries_end: 0,
@@ -329,7 +329,7 @@ impl RowsCursor {
         self.on_row = true;
     }
 
-    pub fn on_row(&self) -> bool {
+    pub(crate) fn on_row(&self) -> bool {
         self.on_row
     }
 

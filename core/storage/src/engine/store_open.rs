@@ -23,8 +23,10 @@ use super::EngineError;
 use super::damage::{DamageList, damaged};
 use super::manifest::{CURRENT, CurrentFile, EngineManifest, StoreKind};
 use super::rewrite_lock::RewriteLock;
-use super::run_set::RunSet;
-use super::run_store::{CURRENT_NEW, IfMissing, RunStore, StoreOptions, current_name, io_error};
+use super::sstable_set::SstableSet;
+use super::sstable_store::{
+    CURRENT_NEW, IfMissing, SstableStore, StoreOptions, current_name, io_error,
+};
 
 /// The whole content of a small file.
 pub(super) fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Bytes> {
@@ -45,8 +47,8 @@ struct CurrentManifest {
     whole: bool,
 }
 
-impl RunStore {
-    fn unopened(options: StoreOptions, kind: StoreKind) -> RunStore {
+impl SstableStore {
+    fn unopened(options: StoreOptions, kind: StoreKind) -> SstableStore {
         let StoreOptions {
             disk,
             dir,
@@ -55,11 +57,11 @@ impl RunStore {
             cache,
         } = options;
         let damage_list = Arc::new(DamageList::default());
-        let empty = RunSet {
+        let empty = SstableSet {
             manifest: EngineManifest::empty(kind),
-            runs: Vec::new(),
+            sstables: Vec::new(),
         };
-        RunStore {
+        SstableStore {
             disk,
             dir,
             twins,
@@ -67,7 +69,7 @@ impl RunStore {
             damage_list,
             set: RwLock::new(Arc::new(empty)),
             switch: Mutex::default(),
-            next_run: AtomicU64::new(1),
+            next_sstable: AtomicU64::new(1),
             rewriting: RewriteLock::default(),
             by_checkpoints: AtomicU64::new(0),
             by_merges: AtomicU64::new(0),
@@ -75,10 +77,9 @@ impl RunStore {
     }
 
     /// The applied mark of the checkpoint that `open` would use. Changes nothing.
-    #[doc(hidden)]
     pub fn stored_applied(options: StoreOptions) -> Result<Option<Bytes>, EngineError> {
         let if_missing = options.if_missing;
-        let store = RunStore::unopened(options, StoreKind::Rows);
+        let store = SstableStore::unopened(options, StoreKind::Rows);
         let names = match store.names() {
             Err(EngineError::Io { cause, .. }) if cause.kind() == io::ErrorKind::NotFound => {
                 Vec::new()
@@ -94,9 +95,9 @@ impl RunStore {
     pub async fn open(
         options: StoreOptions,
         kind: StoreKind,
-    ) -> Result<Arc<RunStore>, EngineError> {
+    ) -> Result<Arc<SstableStore>, EngineError> {
         let if_missing = options.if_missing;
-        let mut store = RunStore::unopened(options, kind);
+        let mut store = SstableStore::unopened(options, kind);
         store
             .disk
             .create_dir_all(&store.dir)
@@ -106,7 +107,7 @@ impl RunStore {
             None => {
                 store.sync_own_name().await?;
                 store.remove_orphans(&names);
-                store.switch(|_| {}, RunStore::publish).await?;
+                store.switch(|_| {}, SstableStore::publish).await?;
             }
             Some(CurrentManifest {
                 manifest,
@@ -131,20 +132,20 @@ impl RunStore {
                 {
                     tracing::warn!(%error, dir = %store.dir.display(), "could not update the outdated {name}");
                 }
-                store.next_run = AtomicU64::new(manifest.next_run);
+                store.next_sstable = AtomicU64::new(manifest.next_sstable);
                 store.switch.get_mut().attempted = manifest.generation;
-                let runs = manifest
-                    .runs
+                let sstables = manifest
+                    .sstables
                     .iter()
-                    .map(|meta| store.open_run(meta.clone()))
+                    .map(|meta| store.open_sstable(meta.clone()))
                     .collect();
-                store.set = RwLock::new(Arc::new(RunSet { manifest, runs }));
+                store.set = RwLock::new(Arc::new(SstableSet { manifest, sstables }));
                 store.remove_orphans(&names);
                 if !whole {
                     // A copy of CURRENT or of the manifest is outdated, damaged or missing. A
                     // switch rewrites all of them. If that fails, the store still works, because
                     // one copy is readable.
-                    if let Err(error) = store.switch(|_| {}, RunStore::publish).await {
+                    if let Err(error) = store.switch(|_| {}, SstableStore::publish).await {
                         tracing::warn!(%error, dir = %store.dir.display(), "could not rewrite the manifest; continuing with one copy");
                     }
                 }

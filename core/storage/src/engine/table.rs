@@ -21,10 +21,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 
 use super::EngineError;
-use super::block::{RunId, u32_at, u64_at};
+use super::block::{SstableId, u32_at, u64_at};
 use super::merge::merged;
-use super::run_set::RunSet;
-use super::run_writer::RowSource;
+use super::sstable_set::SstableSet;
+use super::sstable_writer::RowSource;
 
 /// A key and its row; `None` removes it.
 pub type DatabaseChange = (Vec<u8>, Option<Vec<u8>>);
@@ -64,8 +64,8 @@ const MARK_FORMAT: u8 = 1;
 /// first.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Mark {
-    holds: Vec<RunId>,
-    loading: Vec<RunId>,
+    holds: Vec<SstableId>,
+    loading: Vec<SstableId>,
 }
 
 impl Mark {
@@ -73,9 +73,9 @@ impl Mark {
         let mut bytes = vec![MARK_FORMAT];
         for list in [&self.holds, &self.loading] {
             bytes.extend_from_slice(&(list.len() as u32).to_le_bytes());
-            for run in list {
-                bytes.extend_from_slice(&run.number.to_le_bytes());
-                bytes.extend_from_slice(&run.nonce.to_le_bytes());
+            for sstable in list {
+                bytes.extend_from_slice(&sstable.number.to_le_bytes());
+                bytes.extend_from_slice(&sstable.nonce.to_le_bytes());
             }
         }
         bytes
@@ -89,10 +89,10 @@ impl Mark {
             let from = at.checked_add(4)?;
             let end = from.checked_add(count.checked_mul(16)?)?;
             at = end;
-            let runs = bytes.get(from..end)?.chunks_exact(16);
-            Some(runs.map(|run| RunId {
-                number: u64_at(run, 0),
-                nonce: u64_at(run, 8),
+            let sstables = bytes.get(from..end)?.chunks_exact(16);
+            Some(sstables.map(|sstable| SstableId {
+                number: u64_at(sstable, 0),
+                nonce: u64_at(sstable, 8),
             }))
         };
         let holds = list()?.collect();
@@ -100,18 +100,21 @@ impl Mark {
         (*bytes.first()? == MARK_FORMAT && bytes.len() == at).then_some(Mark { holds, loading })
     }
 
-    /// How many of the newest `runs` must be loaded. Returns `None` if the table does not belong to
+    /// How many of the newest `sstables` must be loaded. Returns `None` if the table does not belong to
     /// these SSTables.
-    fn missing(&self, runs: &[RunId]) -> Option<usize> {
-        let known = !self.holds.is_empty() || runs.is_empty();
-        (known && runs.ends_with(&self.loading) && self.loading.ends_with(&self.holds))
-            .then(|| runs.len() - self.holds.len())
+    fn missing(&self, sstables: &[SstableId]) -> Option<usize> {
+        let known = !self.holds.is_empty() || sstables.is_empty();
+        (known && sstables.ends_with(&self.loading) && self.loading.ends_with(&self.holds))
+            .then(|| sstables.len() - self.holds.len())
     }
 }
 
 /// The IDs of a set's SSTables, newest first.
-fn names(set: &RunSet) -> Vec<RunId> {
-    set.runs().iter().map(|run| run.meta().id).collect()
+fn names(set: &SstableSet) -> Vec<SstableId> {
+    set.sstables()
+        .iter()
+        .map(|sstable| sstable.meta().id)
+        .collect()
 }
 
 fn row_key(key: &[u8]) -> Vec<u8> {
@@ -125,7 +128,7 @@ fn row_key(key: &[u8]) -> Vec<u8> {
 pub struct DatabaseTable<D> {
     database: D,
     dir: PathBuf,
-    holds: parking_lot::Mutex<Vec<RunId>>,
+    holds: parking_lot::Mutex<Vec<SstableId>>,
     rows_loaded: AtomicU64,
 }
 
@@ -139,7 +142,7 @@ impl<D: Database> DatabaseTable<D> {
     pub fn open(
         dir: &Path,
         cache_bytes: usize,
-        set: &RunSet,
+        set: &SstableSet,
     ) -> Result<Option<DatabaseTable<D>>, EngineError> {
         let opened = D::open(dir, cache_bytes).and_then(|database| {
             let mark = database.get(MARK)?;
@@ -152,15 +155,15 @@ impl<D: Database> DatabaseTable<D> {
                 return Ok(None);
             }
         };
-        let runs = names(set);
+        let sstables = names(set);
         let mark = mark.and_then(|mark| Mark::decode(&mark));
         let Some((mark, missing)) = mark.and_then(|mark| {
-            let missing = mark.missing(&runs)?;
+            let missing = mark.missing(&sstables)?;
             Some((mark, missing))
         }) else {
             return Ok(None);
         };
-        let is_whole = mark.holds == runs && mark.loading == runs;
+        let is_whole = mark.holds == sstables && mark.loading == sstables;
         let table = DatabaseTable {
             database,
             dir: dir.to_owned(),
@@ -168,7 +171,7 @@ impl<D: Database> DatabaseTable<D> {
             rows_loaded: AtomicU64::new(0),
         };
         if !is_whole {
-            let mut rows = merged(&set.runs()[..missing], true)?;
+            let mut rows = merged(&set.sstables()[..missing], true)?;
             table.load(&mut rows, set)?;
         }
         Ok(Some(table))
@@ -178,7 +181,7 @@ impl<D: Database> DatabaseTable<D> {
     pub fn create(
         dir: &Path,
         cache_bytes: usize,
-        set: &RunSet,
+        set: &SstableSet,
     ) -> Result<DatabaseTable<D>, EngineError> {
         let database = D::open(dir, cache_bytes).map_err(failed::<D>("create", dir))?;
         let table = DatabaseTable {
@@ -187,20 +190,20 @@ impl<D: Database> DatabaseTable<D> {
             holds: parking_lot::Mutex::default(),
             rows_loaded: AtomicU64::new(0),
         };
-        table.load(&mut merged(set.runs(), false)?, set)?;
+        table.load(&mut merged(set.sstables(), false)?, set)?;
         Ok(table)
     }
 
     /// Loads the rows that the set has and the table lacks. If a crash interrupts the load, the
     /// next start repeats it.
-    pub fn load(&self, rows: &mut dyn RowSource, set: &RunSet) -> Result<(), EngineError> {
+    pub fn load(&self, rows: &mut dyn RowSource, set: &SstableSet) -> Result<(), EngineError> {
         let mut holds = self.holds.lock();
         let loading = names(set);
         let write = |changes| {
             let written = self.database.write(changes);
             written.map_err(self.failed("write"))
         };
-        let mark = |holds: &[RunId]| {
+        let mark = |holds: &[SstableId]| {
             let mark = Mark {
                 holds: holds.to_vec(),
                 loading: loading.clone(),
@@ -225,19 +228,19 @@ impl<D: Database> DatabaseTable<D> {
     }
 
     /// Updates the mark after a merge, when the set holds the same rows in different SSTables.
-    pub fn adopt_merged_runs(&self, set: &RunSet) -> Result<(), EngineError> {
+    pub(crate) fn adopt_merged_sstables(&self, set: &SstableSet) -> Result<(), EngineError> {
         let mut holds = self.holds.lock();
-        let runs = names(set);
-        if *holds != runs {
+        let sstables = names(set);
+        if *holds != sstables {
             let mark = Mark {
-                holds: runs.clone(),
-                loading: runs.clone(),
+                holds: sstables.clone(),
+                loading: sstables.clone(),
             };
             let change = (MARK.to_vec(), Some(mark.encode()));
             let written = self.database.write(vec![change]);
             written.map_err(self.failed("write"))?;
             self.database.sync().map_err(self.failed("sync"))?;
-            *holds = runs;
+            *holds = sstables;
         }
         Ok(())
     }
@@ -288,18 +291,18 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn runs(numbers: &[u64]) -> Vec<RunId> {
-        let run = |number: &u64| RunId {
+    fn sstables(numbers: &[u64]) -> Vec<SstableId> {
+        let sstable = |number: &u64| SstableId {
             number: *number,
             nonce: number * 7,
         };
-        numbers.iter().map(run).collect()
+        numbers.iter().map(sstable).collect()
     }
 
     fn mark(holds: &[u64], loading: &[u64]) -> Mark {
         Mark {
-            holds: runs(holds),
-            loading: runs(loading),
+            holds: sstables(holds),
+            loading: sstables(loading),
         }
     }
 
@@ -321,7 +324,7 @@ mod tests {
     /// table's mark lists.
     #[test]
     fn table_of_other_sstables_is_not_used() {
-        let missing = |mark: Mark, set: &[u64]| mark.missing(&runs(set));
+        let missing = |mark: Mark, set: &[u64]| mark.missing(&sstables(set));
         assert_eq!(missing(mark(&[2, 1], &[2, 1]), &[2, 1]), Some(0));
         assert_eq!(missing(mark(&[2, 1], &[2, 1]), &[4, 3, 2, 1]), Some(2));
         assert_eq!(missing(mark(&[2, 1], &[3, 2, 1]), &[4, 3, 2, 1]), Some(2));

@@ -11,7 +11,7 @@ use minikv_base::env::disk::{RealDisk, remove_all};
 
 use super::EngineError;
 use super::database_engine::DatabaseOptions;
-use super::run_set::RunSet;
+use super::sstable_set::SstableSet;
 use super::table::{Database, DatabaseTable};
 
 fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
@@ -26,7 +26,7 @@ fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
 }
 
 fn io_error(database: &DatabaseOptions) -> impl FnOnce(io::Error) -> EngineError + Copy {
-    let step = super::run_store::io_error;
+    let step = super::sstable_store::io_error;
     let dir: &Path = &database.dir;
     // The closure is `Copy`, because callers use it for several steps.
     move |cause| step(format!("use {}", dir.display()))(cause)
@@ -35,7 +35,7 @@ fn io_error(database: &DatabaseOptions) -> impl FnOnce(io::Error) -> EngineError
 /// Opens the current table if it belongs to the set, else creates one.
 pub(super) fn open<D: Database>(
     database: &DatabaseOptions,
-    set: &RunSet,
+    set: &SstableSet,
 ) -> Result<DatabaseTable<D>, EngineError> {
     let failed = io_error(database);
     let mut found = numbers(&database.dir).map_err(failed)?;
@@ -57,7 +57,7 @@ pub(super) fn open<D: Database>(
 /// Creates a table next to the existing ones.
 pub(super) fn create_next<D: Database>(
     database: &DatabaseOptions,
-    set: &RunSet,
+    set: &SstableSet,
 ) -> Result<DatabaseTable<D>, EngineError> {
     let found = numbers(&database.dir).map_err(io_error(database))?;
     let number = found.last().map_or(1, |last| last + 1);

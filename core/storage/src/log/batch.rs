@@ -377,8 +377,8 @@ mod tests {
         assert_eq!(header.end(), position.plus(batch.length));
         let table = header.table(&bytes[HEADER..HEADER + 4 * ROW]).unwrap();
         let mut at = header.records();
-        for ((draft, row), place) in drafts.iter().zip(&table).zip(&batch.positions) {
-            assert_eq!(at, *place);
+        for ((draft, row), location) in drafts.iter().zip(&table).zip(&batch.positions) {
+            assert_eq!(at, *location);
             let from = (at.offset() - position.offset()) as usize;
             let record = RecordHeader::decode(&bytes[from..], at).unwrap();
             assert!(row.agrees(&record));

@@ -62,7 +62,6 @@ pub struct SegmentInfo {
 }
 
 impl SegmentInfo {
-    #[doc(hidden)]
     pub fn file_name(&self) -> String {
         Segment::name(self.stream, self.number)
     }
@@ -171,24 +170,24 @@ pub(super) async fn empty(
         )
     };
     let mut items = live.live_items(stream, number).map_err(places_failed)?;
-    items.sort_by_key(|(_, place)| *place);
+    items.sort_by_key(|(_, location)| *location);
     let mut moved = Moved::default();
     let mut items = items.into_iter().peekable();
     while items.peek().is_some() {
         let mut step = Vec::new();
         let mut bytes = 0;
         while bytes < BYTES_PER_STEP
-            && let Some((item, place)) = items.next()
+            && let Some((item, location)) = items.next()
         {
-            match reader::read(shared, place, &item).await {
+            match reader::read(shared, location, &item).await {
                 Ok(payload) => {
                     bytes += payload.len();
-                    step.push((item, place, payload));
+                    step.push((item, location, payload));
                 }
                 // The item was moved or dropped in the meantime.
                 Err(ReadError::Gone) => {}
                 Err(ReadError::Unavailable(why)) => {
-                    return Err(LogError::io(format!("reading {place}"), &*why));
+                    return Err(LogError::io(format!("reading {location}"), &*why));
                 }
                 // One bad sector must not keep the rest of the segment from moving.
                 Err(ReadError::Damaged(what) | ReadError::Io(what)) => {
@@ -206,7 +205,7 @@ pub(super) async fn empty(
         });
         let written = append_items(shared, drafts.collect())?.await;
         let written = written.unwrap_or(Err(LogError::Closed))?;
-        for ((item, from, payload), to) in step.iter().zip(&written.places) {
+        for ((item, from, payload), to) in step.iter().zip(&written.locations) {
             if live.relocate(item, *from, *to).map_err(places_failed)? {
                 moved.items += 1;
                 moved.bytes += payload.len() as u64;
@@ -228,7 +227,7 @@ pub(super) fn append_items(
     if drafts.is_empty() {
         // The receiver cannot have been dropped yet.
         let _ = sender.send(Ok(WrittenItems {
-            places: Vec::new(),
+            locations: Vec::new(),
             hold: None,
         }));
         return Ok(receiver);

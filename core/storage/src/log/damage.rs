@@ -98,5 +98,5 @@ pub struct Recovered {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FoundItem {
     pub item: LogItem,
-    pub place: super::LogLocation,
+    pub location: super::LogLocation,
 }

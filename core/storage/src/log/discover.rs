@@ -123,7 +123,7 @@ impl From<OpenError> for LogError {
                 LogError::io(format!("opening {}", path.display()), what.as_str())
             }
             OpenError::Newer { path, version } => LogError::Newer {
-                place: path.display().to_string().into(),
+                location: path.display().to_string().into(),
                 what: format!("a segment of version {version}").into(),
             },
         }

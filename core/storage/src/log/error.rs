@@ -58,8 +58,8 @@ pub enum LogError {
     },
     /// An intact record, batch or segment whose kind or version requires a newer minikv. Nothing
     /// was changed.
-    #[error("{place} holds {what}, which a newer minikv wrote; run that version or a later one")]
-    Newer { place: Arc<str>, what: Arc<str> },
+    #[error("{location} holds {what}, which a newer minikv wrote; run that version or a later one")]
+    Newer { location: Arc<str>, what: Arc<str> },
 }
 
 /// Describes lost segments, naming only the first few.

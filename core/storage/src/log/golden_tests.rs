@@ -307,9 +307,9 @@ fn current_reader_reads_the_golden_files() {
         assert_eq!(log.log_state(GroupId(9)), LogState::default());
 
         let mut read = Vec::new();
-        for FoundItem { item, place } in seen {
-            assert!(place.position.offset() > FIRST_BATCH);
-            read.push((item, log.read(place, &item).await.unwrap()));
+        for FoundItem { item, location } in seen {
+            assert!(location.position.offset() > FIRST_BATCH);
+            read.push((item, log.read(location, &item).await.unwrap()));
         }
         let frame = |frame| LogItem::Frame {
             chunk: chunk(),

@@ -212,7 +212,7 @@ impl GroupLog {
     }
 
     /// The location of an entry's payload, once it is written.
-    pub(super) fn place(&self, id: PayloadId) -> Option<LogLocation> {
+    pub(super) fn location(&self, id: PayloadId) -> Option<LogLocation> {
         let slot = self.slot(id.index)?;
         let named = self.id(id.index).is_some_and(|found| found.term == id.term);
         (named && slot.is_placed()).then_some(LogLocation {

@@ -43,11 +43,6 @@ impl Log {
         })
     }
 
-    /// All groups that have used this log since it was opened, and those that recovery found.
-    pub fn groups(&self) -> Vec<GroupId> {
-        self.shared.groups.read().keys().copied().collect()
-    }
-
     pub fn log_state(&self, group: GroupId) -> LogState {
         self.shared
             .find(group)
@@ -279,8 +274,8 @@ impl Log {
     }
 
     /// The location of an unpurged entry's payload, once it is durable.
-    pub fn place_of(&self, id: PayloadId) -> Option<LogLocation> {
-        self.shared.find(id.group)?.with(|log| log.place(id))
+    pub fn location_of(&self, id: PayloadId) -> Option<LogLocation> {
+        self.shared.find(id.group)?.with(|log| log.location(id))
     }
 }
 

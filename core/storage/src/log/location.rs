@@ -101,7 +101,7 @@ pub struct LogLocation {
 
 impl LogLocation {
     /// Length of the encoding.
-    pub const ENCODED: usize = 13;
+    pub(crate) const ENCODED: usize = 13;
 
     /// Encodes stream, position and length as big-endian, so that encoded locations sort in the
     /// same order.

@@ -34,11 +34,11 @@ pub enum SegmentFault {
 
 impl SegmentFault {
     /// Whether the fault destroyed the record at this location in the segment.
-    pub fn affects(&self, place: LogLocation) -> bool {
+    pub fn affects(&self, location: LogLocation) -> bool {
         match self {
             SegmentFault::Truncated { length } => {
-                let start = u64::from(place.position.offset());
-                start + record::HEADER as u64 + u64::from(place.len) > *length
+                let start = u64::from(location.position.offset());
+                start + record::HEADER as u64 + u64::from(location.len) > *length
             }
             SegmentFault::Missing | SegmentFault::Overwritten(_) => true,
         }

@@ -146,7 +146,7 @@ impl LogManifest {
                 }
                 (Err(DecodeError::Newer { version }), _) => {
                     return Err(LogError::Newer {
-                        place: path.display().to_string().into(),
+                        location: path.display().to_string().into(),
                         what: format!("a log manifest of version {version}").into(),
                     });
                 }

@@ -51,8 +51,19 @@ pub struct Frame {
     pub bytes: Bytes,
 }
 
-/// An open log. `close` writes what is queued and stops the background tasks. Dropping the log
-/// stops them abruptly, as a process kill would.
+/// A write-ahead log that all Raft groups of a node share. Unlike most, it also stores object data, which reads fetch
+/// from it. Here, group 1 stores two small objects while group 2 stores one of 2 MiB:
+///
+/// ```text
+///   meta   | g1 entry 7: put a, data | g2 entry 4: open stage |    | g1 entry 8: put b, data | g2 entry 5: claim |
+///          |<-------------- one batch, one fsync ------------>|    |<---------- one batch, one fsync ----------->|
+///   blob   | frame 0, 1 MiB | frame 1, 1 MiB |                     written after g2's entry 4, and before its entry 5
+/// ```
+///
+/// Each group numbers its own entries. After group 1 purges entry 7, the data of `a` is still readable.
+///
+/// `close` writes what is queued and stops the background tasks. Dropping the log stops them abruptly, as a process
+/// kill would.
 pub struct Log {
     pub(super) shared: Arc<Shared>,
     /// `None` once the log is closed.
@@ -214,7 +225,6 @@ impl Log {
 
     /// Like `append_frames`, but the fsync waits for `request_frame_sync`, for another write that needs one, or
     /// for about a second. `until_written` is dropped as soon as the frame has left memory.
-    #[doc(hidden)]
     pub fn append_frame_deferred(
         &self,
         Frame {
@@ -241,7 +251,6 @@ impl Log {
     }
 
     /// Starts an fsync of the frames that are queued or written, if they wait for one.
-    #[doc(hidden)]
     pub fn request_frame_sync(&self) {
         if self.shared.options.fsync != FsyncPolicy::Always {
             return;
@@ -293,38 +302,37 @@ impl Log {
     }
 
     /// Reads and verifies an item. It does not block the thread.
-    pub async fn read(&self, place: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
-        reader::read(&self.shared, place, item).await
+    pub async fn read(&self, location: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
+        reader::read(&self.shared, location, item).await
     }
 
     /// Reads the part of an item at an offset and length, for which the caller has a checksum. Returns
     /// `None` after any failure. `read` then finds the cause, or an intact mirror copy.
     pub async fn read_slice(
         &self,
-        place: LogLocation,
+        location: LogLocation,
         part: (u32, u32),
         is_intact: impl FnOnce(&[u8]) -> bool,
     ) -> Option<Bytes> {
-        reader::read_slice(&self.shared, place, part, is_intact).await
+        reader::read_slice(&self.shared, location, part, is_intact).await
     }
 
     /// As `read`, but from the device instead of the page cache.
     pub async fn read_uncached(
         &self,
-        place: LogLocation,
+        location: LogLocation,
         item: &LogItem,
     ) -> Result<Bytes, ReadError> {
-        reader::read_uncached(&self.shared, place, item).await
+        reader::read_uncached(&self.shared, location, item).await
     }
 
     /// As `read`, for data that is not read again. It stays out of the page cache.
-    pub async fn read_once(&self, place: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
-        reader::read_once(&self.shared, place, item).await
-    }
-
-    /// As `read`, but it may block.
-    pub fn read_blocking(&self, place: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
-        reader::read_blocking(&self.shared, place, item)
+    pub async fn read_once(
+        &self,
+        location: LogLocation,
+        item: &LogItem,
+    ) -> Result<Bytes, ReadError> {
+        reader::read_once(&self.shared, location, item).await
     }
 
     /// Everything before this position is durable.
@@ -399,13 +407,11 @@ impl Log {
     }
 
     /// Whether frames of this many bytes would have to wait for `admit`.
-    #[doc(hidden)]
     pub fn is_blob_queue_full(&self, bytes: u64) -> bool {
         self.shared.admission.is_full(Stream::Blob, bytes)
     }
 
     /// Whether the log is in a mirrored data directory, and so shares its disks with the packs.
-    #[doc(hidden)]
     pub fn is_mirrored(&self) -> bool {
         self.shared.disk.mirror_copies(&self.shared.dir).is_some()
     }
@@ -465,13 +471,11 @@ impl Log {
     }
 
     /// The median fsync latency of entries and votes. `None`: there were too few recently.
-    #[doc(hidden)]
     pub fn median_fsync(&self) -> Option<Duration> {
         self.shared.stream(Stream::Meta).recent_fsyncs.median()
     }
 
     /// Like `median_fsync`, however long ago the fsyncs were.
-    #[doc(hidden)]
     pub fn last_median_fsync(&self) -> Option<Duration> {
         self.shared
             .stream(Stream::Meta)
@@ -505,11 +509,6 @@ impl Log {
     /// items make up at most `max_live` (0 to 1) of each segment. Sorted by live bytes, ascending.
     pub fn victims(&self, live: &dyn Liveness, max_live: f64) -> Vec<(SegmentInfo, u64)> {
         compaction::victims(&self.shared, live, max_live)
-    }
-
-    /// Bytes that the live items of a segment take on the disk once they are moved.
-    pub fn packed(&self, live: &dyn Liveness, segment: &SegmentInfo) -> u64 {
-        compaction::packed(live, segment.stream, segment.number)
     }
 
     /// The items that were written to a sealed segment, live or not. Damage may cut the list short.

@@ -10,7 +10,7 @@
 use std::io;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::FutureExt;
 use minikv_base::buffers::BufferPool;
 use minikv_base::env::task;
@@ -95,14 +95,14 @@ async fn intact_bytes_at(
     task::blocking(move || file.read_intact(u64::from(at), len, &is_intact)).await
 }
 
-fn is_item(place: LogLocation, item: LogItem) -> impl Fn(&[u8]) -> bool {
-    move |bytes| verify(Bytes::copy_from_slice(bytes), place, &item).is_ok()
+fn is_item(location: LogLocation, item: LogItem) -> impl Fn(&[u8]) -> bool {
+    move |bytes| verify(Bytes::copy_from_slice(bytes), location, &item).is_ok()
 }
 
 /// On a mirrored disk: the payload of an item from any intact copy.
-async fn intact_item(segment: &Segment, place: LogLocation, item: &LogItem) -> Option<Bytes> {
-    let (at, len) = (place.position.offset(), HEADER + place.len as usize);
-    let record = intact_bytes_at(segment, at, len, is_item(place, *item)).await?;
+async fn intact_item(segment: &Segment, location: LogLocation, item: &LogItem) -> Option<Bytes> {
+    let (at, len) = (location.position.offset(), HEADER + location.len as usize);
+    let record = intact_bytes_at(segment, at, len, is_item(location, *item)).await?;
     Some(record.slice(HEADER..))
 }
 
@@ -122,10 +122,10 @@ async fn intact_entry(segment: &Segment, group: GroupId, one: OnDisk) -> Option<
 #[cfg(feature = "planted")]
 pub(super) async fn read_unverified(
     shared: &Arc<Shared>,
-    place: LogLocation,
+    location: LogLocation,
 ) -> Result<Bytes, ReadError> {
-    let (segment, len) = find(shared, place).await?;
-    let bytes = bytes_at(&segment, place.position.offset(), len).await;
+    let (segment, len) = find(shared, location).await?;
+    let bytes = bytes_at(&segment, location.position.offset(), len).await;
     let bytes = bytes.map_err(io_failed)?;
     Ok(bytes.slice(HEADER..))
 }
@@ -133,31 +133,31 @@ pub(super) async fn read_unverified(
 /// See `Log::matches_checksum`.
 pub(super) async fn matches_checksum(
     shared: &Arc<Shared>,
-    place: LogLocation,
+    location: LogLocation,
     item: &LogItem,
     bytes: &Bytes,
 ) -> Option<bool> {
-    let (segment, _) = find(shared, place).await.ok()?;
-    let head = bytes_at(&segment, place.position.offset(), HEADER)
+    let (segment, _) = find(shared, location).await.ok()?;
+    let head = bytes_at(&segment, location.position.offset(), HEADER)
         .await
         .ok()?;
-    let header = RecordHeader::decode(&head, place.position).ok()?;
+    let header = RecordHeader::decode(&head, location.position).ok()?;
     if header.subject.item() != Some(*item) {
         return None;
     }
     Some(header.payload_len as usize == bytes.len() && crc32c(bytes) == header.payload_crc)
 }
 
-/// Returns the payload if `bytes` are the record of `item` at `place`.
-fn verify(bytes: Bytes, place: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
-    minikv_base::planted!("misdirected-read-not-noticed" => return verify_without_address(bytes, place));
-    let damaged = |what: &str| ReadError::Damaged(format!("{item} at {place}: {what}").into());
-    let header = RecordHeader::decode(&bytes, place.position)
+/// Returns the payload if `bytes` are the record of `item` at `location`.
+fn verify(bytes: Bytes, location: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
+    minikv_base::planted!("misdirected-read-not-noticed" => return verify_without_address(bytes, location));
+    let damaged = |what: &str| ReadError::Damaged(format!("{item} at {location}: {what}").into());
+    let header = RecordHeader::decode(&bytes, location.position)
         .map_err(|_| damaged("the record header is corrupt"))?;
     if header.subject.item() != Some(*item) {
         return Err(damaged("the record belongs to another item"));
     }
-    if header.payload_len != place.len || bytes.len() != HEADER + place.len as usize {
+    if header.payload_len != location.len || bytes.len() != HEADER + location.len as usize {
         return Err(damaged("length mismatch"));
     }
     let payload = bytes.slice(HEADER..);
@@ -170,17 +170,17 @@ fn verify(bytes: Bytes, place: LogLocation, item: &LogItem) -> Result<Bytes, Rea
 /// The segment that holds a location, and the length of the record.
 async fn find(
     shared: &Arc<Shared>,
-    place: LogLocation,
+    location: LogLocation,
 ) -> Result<(Arc<Segment>, usize), ReadError> {
     within(
-        open(shared, place.stream, place.position.segment()).await,
-        place,
+        open(shared, location.stream, location.position.segment()).await,
+        location,
     )
 }
 
 fn within(
     opened: io::Result<Option<Arc<Segment>>>,
-    place: LogLocation,
+    location: LogLocation,
 ) -> Result<(Arc<Segment>, usize), ReadError> {
     let segment = opened.map_err(|error| {
         if is_out_of_resources(&error) {
@@ -190,11 +190,11 @@ fn within(
         }
     });
     let segment = segment?.ok_or(ReadError::Gone)?;
-    let len = HEADER + place.len as usize;
+    let len = HEADER + location.len as usize;
     // The location index may be damaged too.
-    if u64::from(place.position.offset()) + len as u64 > u64::from(segment.length) {
+    if u64::from(location.position.offset()) + len as u64 > u64::from(segment.length) {
         return Err(ReadError::Damaged(
-            format!("{place} extends past the end of its segment").into(),
+            format!("{location} extends past the end of its segment").into(),
         ));
     }
     Ok((segment, len))
@@ -215,14 +215,14 @@ fn note_truncation(shared: &Shared, segment: &Segment) {
 
 pub(super) async fn read(
     shared: &Arc<Shared>,
-    place: LogLocation,
+    location: LogLocation,
     item: &LogItem,
 ) -> Result<Bytes, ReadError> {
-    let (segment, len) = find(shared, place).await?;
-    let bytes = bytes_at(&segment, place.position.offset(), len).await;
-    let verified = verify(bytes.map_err(io_failed)?, place, item);
+    let (segment, len) = find(shared, location).await?;
+    let bytes = bytes_at(&segment, location.position.offset(), len).await;
+    let verified = verify(bytes.map_err(io_failed)?, location, item);
     if verified.is_err()
-        && let Some(intact) = intact_item(&segment, place, item).boxed().await
+        && let Some(intact) = intact_item(&segment, location, item).boxed().await
     {
         return Ok(intact);
     }
@@ -231,70 +231,48 @@ pub(super) async fn read(
 
 pub(super) async fn read_slice(
     shared: &Arc<Shared>,
-    place: LogLocation,
+    location: LogLocation,
     (offset, len): (u32, u32),
     is_intact: impl FnOnce(&[u8]) -> bool,
 ) -> Option<Bytes> {
-    if offset.checked_add(len)? > place.len {
+    if offset.checked_add(len)? > location.len {
         return None;
     }
-    let (segment, _) = find(shared, place).await.ok()?;
-    let at = place.position.offset() + HEADER as u32 + offset;
+    let (segment, _) = find(shared, location).await.ok()?;
+    let at = location.position.offset() + HEADER as u32 + offset;
     let bytes = bytes_at(&segment, at, len as usize).await.ok()?;
     (bytes.len() == len as usize && is_intact(&bytes)).then_some(bytes)
 }
 
 pub(super) async fn read_uncached(
     shared: &Arc<Shared>,
-    place: LogLocation,
+    location: LogLocation,
     item: &LogItem,
 ) -> Result<Bytes, ReadError> {
-    let (segment, len) = find(shared, place).await?;
-    if let Some(intact) = intact_item(&segment, place, item).await {
+    let (segment, len) = find(shared, location).await?;
+    if let Some(intact) = intact_item(&segment, location, item).await {
         return Ok(intact);
     }
-    let bytes = uncached_bytes_at(&segment, place.position.offset(), len).await;
-    verify(bytes.map_err(io_failed)?, place, item)
+    let bytes = uncached_bytes_at(&segment, location.position.offset(), len).await;
+    verify(bytes.map_err(io_failed)?, location, item)
         .inspect_err(|_| note_truncation(shared, &segment))
 }
 
 pub(super) async fn read_once(
     shared: &Arc<Shared>,
-    place: LogLocation,
+    location: LogLocation,
     item: &LogItem,
 ) -> Result<Bytes, ReadError> {
-    let (segment, len) = find(shared, place).await?;
-    let bytes = uncached_bytes_at(&segment, place.position.offset(), len).await;
+    let (segment, len) = find(shared, location).await?;
+    let bytes = uncached_bytes_at(&segment, location.position.offset(), len).await;
     match bytes
         .map_err(io_failed)
-        .and_then(|bytes| verify(bytes, place, item))
+        .and_then(|bytes| verify(bytes, location, item))
     {
         Ok(bytes) => Ok(bytes),
         // The page cache or a mirror may have an intact copy.
-        Err(_) => read(shared, place, item).await,
+        Err(_) => read(shared, location, item).await,
     }
-}
-
-pub(super) fn read_blocking(
-    shared: &Shared,
-    place: LogLocation,
-    item: &LogItem,
-) -> Result<Bytes, ReadError> {
-    let (stream, number) = (place.stream, place.position.segment());
-    let opened = shared
-        .segments
-        .open(&*shared.disk, &shared.dir, stream, number);
-    let (segment, len) = within(opened, place)?;
-    let mut buf = BytesMut::zeroed(len);
-    let read = segment
-        .file
-        .read_at(&mut buf, u64::from(place.position.offset()));
-    buf.truncate(read.map_err(io_failed)?);
-    verify(buf.freeze(), place, item).or_else(|error| {
-        let at = u64::from(place.position.offset());
-        let intact = segment.file.read_intact(at, len, &is_item(place, *item));
-        Ok(intact.ok_or(error)?.slice(HEADER..))
-    })
 }
 
 /// The meta segment that holds a position. `None`: it does not exist.
@@ -464,12 +442,12 @@ fn verify_entry(
 
 /// Planted bug: checksums cover the data, but not its item or position.
 #[cfg(feature = "planted")]
-fn verify_without_address(bytes: Bytes, place: LogLocation) -> Result<Bytes, ReadError> {
-    let bad = || ReadError::Damaged(format!("{place}: the record is corrupt").into());
+fn verify_without_address(bytes: Bytes, location: LogLocation) -> Result<Bytes, ReadError> {
+    let bad = || ReadError::Damaged(format!("{location}: the record is corrupt").into());
     let position = super::record::claimed_position(&bytes).ok_or_else(bad)?;
     let header = RecordHeader::decode(&bytes, position).map_err(|_| bad())?;
     let payload = bytes.slice(HEADER..);
-    match header.payload_len == place.len && crc32c(&payload) == header.payload_crc {
+    match header.payload_len == location.len && crc32c(&payload) == header.payload_crc {
         true => Ok(payload),
         false => Err(bad()),
     }

@@ -305,7 +305,7 @@ fn scan_unindexed(
             replayed
                 .items
                 .into_iter()
-                .filter(|found| found.place.position < complete),
+                .filter(|found| found.location.position < complete),
         );
         if !end.sealed {
             still_lost.insert(number);

@@ -260,7 +260,7 @@ impl Replay {
             RecordSubject::Purge { group, id } => self.group(group).log.purge(id),
             RecordSubject::Standing { group } if head_good => {
                 let standing = Standing::decode(&head).ok_or_else(|| LogError::Newer {
-                    place: format!("the log at {at}").into(),
+                    location: format!("the log at {at}").into(),
                     what: "a standing record of another version".into(),
                 })?;
                 for id in standing.purged.into_iter().chain(standing.last) {
@@ -288,12 +288,12 @@ impl Replay {
 
     fn item(&mut self, item: LogItem, position: Position, len: u32) {
         if position >= self.complete {
-            let place = LogLocation {
+            let location = LogLocation {
                 stream: self.stream,
                 position,
                 len,
             };
-            self.items.push(FoundItem { item, place });
+            self.items.push(FoundItem { item, location });
         }
     }
 
@@ -319,12 +319,12 @@ impl Replay {
         }
         replayed.log.push_found(id, slot);
         if slot.payload > 0 && slot.position >= complete {
-            let place = LogLocation {
+            let location = LogLocation {
                 stream: Stream::Meta,
                 position: slot.position,
                 len: slot.payload,
             };
-            replayed.payloads.push_back((id.index, id.term, place));
+            replayed.payloads.push_back((id.index, id.term, location));
         }
         self.lost_budget = budget + 1;
     }
@@ -500,9 +500,9 @@ impl Replay {
                 tail_lost: log.tail_lost,
             };
             ledger.groups.insert(group, standing);
-            let payload = |(index, term, place)| FoundItem {
+            let payload = |(index, term, location)| FoundItem {
                 item: LogItem::Payload(PayloadId { group, index, term }),
-                place,
+                location,
             };
             items.extend(replayed.payloads.into_iter().map(payload));
             truncated.extend(replayed.truncated.into_iter().map(payload));

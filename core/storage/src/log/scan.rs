@@ -304,7 +304,7 @@ impl<'a> Scan<'a> {
             Ok(header) if self.continues(&header, segment) => Ok(Some(header)),
             Ok(_) | Err(NotABatch::Bad) => Ok(None),
             Err(NotABatch::Newer { version }) => Err(LogError::Newer {
-                place: format!("{} offset {at}", segment.path.display()).into(),
+                location: format!("{} offset {at}", segment.path.display()).into(),
                 what: format!("a batch of version {version}").into(),
             }),
         }
@@ -559,7 +559,7 @@ pub(super) fn window_name(at: Position) -> String {
 
 fn newer(at: Position, kind: u8, version: u8) -> LogError {
     LogError::Newer {
-        place: window_name(at).into(),
+        location: window_name(at).into(),
         what: format!("a record of kind {kind} and version {version}").into(),
     }
 }

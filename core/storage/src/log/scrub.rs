@@ -65,20 +65,20 @@ impl Log {
         seen
     }
 
-    /// Whether `bytes` match the checksum that the record header at `place` stores for `item`.
+    /// Whether `bytes` match the checksum that the record header at `location` stores for `item`.
     /// Returns `None` if that header is damaged too.
     pub async fn matches_checksum(
         &self,
-        place: LogLocation,
+        location: LogLocation,
         item: &LogItem,
         bytes: &Bytes,
     ) -> Option<bool> {
-        reader::matches_checksum(&self.shared, place, item, bytes).await
+        reader::matches_checksum(&self.shared, location, item, bytes).await
     }
 
     /// For planted bugs: the unverified bytes at a location.
     #[cfg(feature = "planted")]
-    pub async fn read_unverified(&self, place: LogLocation) -> Result<Bytes, super::ReadError> {
-        reader::read_unverified(&self.shared, place).await
+    pub async fn read_unverified(&self, location: LogLocation) -> Result<Bytes, super::ReadError> {
+        reader::read_unverified(&self.shared, location).await
     }
 }

@@ -150,7 +150,7 @@ impl std::fmt::Debug for Hold {
 #[derive(Debug)]
 pub struct WrittenItems {
     /// In the order of the items.
-    pub places: Vec<LogLocation>,
+    pub locations: Vec<LogLocation>,
     /// Drop this hold once the locations are recorded. `None` if nothing was written.
     pub hold: Option<Hold>,
 }

@@ -595,14 +595,14 @@ impl Writer {
                 }
                 Completion::Plain(ack) => acks.push(ack),
                 Completion::Items(sender) => {
-                    let places = places(self.stream, &job.drafts, &positions);
+                    let locations = locations(self.stream, &job.drafts, &positions);
                     // If the caller has stopped waiting, this drops the hold.
-                    let _ = sender.send(Ok(WrittenItems { places, hold }));
+                    let _ = sender.send(Ok(WrittenItems { locations, hold }));
                 }
                 Completion::Deferred(sender, until_written) => {
                     drop(until_written);
-                    let places = places(self.stream, &job.drafts, &positions);
-                    let items = WrittenItems { places, hold };
+                    let locations = locations(self.stream, &job.drafts, &positions);
+                    let items = WrittenItems { locations, hold };
                     if self.unsynced_since.is_some()
                         && self.shared.options.fsync == FsyncPolicy::Always
                     {
@@ -665,7 +665,7 @@ pub(super) fn standing_set(ledger: &Ledger) -> Vec<Draft> {
         .collect()
 }
 
-fn places(stream: Stream, drafts: &[Draft], positions: &[Position]) -> Vec<super::LogLocation> {
+fn locations(stream: Stream, drafts: &[Draft], positions: &[Position]) -> Vec<super::LogLocation> {
     let drafts = drafts.iter().zip(positions);
     drafts
         .map(|(draft, position)| super::LogLocation {

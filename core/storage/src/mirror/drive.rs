@@ -18,7 +18,7 @@ use bytes::Bytes;
 use minikv_base::env::disk::{Backing, DirLock, Disk, File, Open, remove_or_set_aside};
 use parking_lot::Mutex;
 
-use super::label::{BadLabel, DriveId, FILE_BYTES, Label};
+use super::label::{BadLabel, FILE_BYTES, Label, MirrorDriveId};
 use super::rules::Tree;
 use super::workers::{Job, Workers};
 
@@ -141,7 +141,7 @@ pub(super) enum Access {
 
 /// A drive that this process has attached.
 pub(super) struct Drive {
-    pub id: DriveId,
+    pub id: MirrorDriveId,
     pub path: PathBuf,
     pub disk: Arc<dyn Disk>,
     pub workers: Arc<Workers>,
@@ -160,7 +160,7 @@ impl Drive {
         disk: Arc<dyn Disk>,
         workers: Arc<Workers>,
         path: PathBuf,
-        id: DriveId,
+        id: MirrorDriveId,
         seen: Option<Label>,
         access: Access,
     ) -> Job<Arc<Drive>> {

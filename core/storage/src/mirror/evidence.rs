@@ -15,9 +15,9 @@ use minikv_base::env::disk::{Disk, File, Open};
 use super::checksums::{self, Checksums};
 use super::file::read_bytes;
 use super::rules::PAGE;
-use crate::engine::block::{BlockKind, RunId, unseal};
+use crate::engine::block::{BlockKind, SstableId, unseal};
 use crate::engine::manifest::{CurrentFile, EngineManifest};
-use crate::engine::run::FOOTER_LEN;
+use crate::engine::sstable::FOOTER_LEN;
 use crate::log;
 use crate::mirrored_file::MirroredFile;
 
@@ -93,16 +93,16 @@ pub(super) fn confirms_length(path: &Path, file: &dyn File) -> io::Result<bool> 
     if extension == "seg" {
         return Ok(log::segment_length(&read_bytes(file, 0, PAGE, true)?) == Some(len));
     }
-    let (Some(id), Some(at)) = (run_id(stem), len.checked_sub(FOOTER_LEN as u64)) else {
+    let (Some(id), Some(at)) = (sstable_id(stem), len.checked_sub(FOOTER_LEN as u64)) else {
         return Ok(false);
     };
     let footer = read_bytes(file, at, FOOTER_LEN, true)?;
     Ok(unseal(BlockKind::Footer, id, at, &footer).is_ok())
 }
 
-fn run_id(stem: &str) -> Option<RunId> {
+fn sstable_id(stem: &str) -> Option<SstableId> {
     let (number, nonce) = stem.split_once('-')?;
-    Some(RunId {
+    Some(SstableId {
         number: u64::from_str_radix(number, 16).ok()?,
         nonce: u64::from_str_radix(nonce, 16).ok()?,
     })

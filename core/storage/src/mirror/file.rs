@@ -19,7 +19,7 @@ use rustix::io::Errno;
 
 use super::drive::Leg;
 use super::inode::{Inode, Patch};
-use super::label::DriveId;
+use super::label::MirrorDriveId;
 use super::legs::{Mirror, Targets};
 use super::rules::{Effect, Outcome, PAGE};
 use super::workers::{self, Job};
@@ -154,7 +154,7 @@ impl MirroredFile {
     fn first<T: Send + 'static>(
         &self,
         query: impl Fn(&dyn File) -> io::Result<T> + Copy + Send + 'static,
-    ) -> io::Result<(T, Vec<DriveId>)> {
+    ) -> io::Result<(T, Vec<MirrorDriveId>)> {
         let mut legs = self.readers().legs;
         let first = self.first_leg(legs.len());
         legs.rotate_left(first);
@@ -199,7 +199,7 @@ impl MirroredFile {
     /// The next piece with data at or after `at`, and its offset. Takes it from `source` if that leg is in sync and works.
     pub(super) fn next_piece(
         &self,
-        source: Option<DriveId>,
+        source: Option<MirrorDriveId>,
         at: u64,
         len: usize,
     ) -> io::Result<Option<(u64, Vec<u8>)>> {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::evidence;
-use super::label::DriveId;
+use super::label::MirrorDriveId;
 
 /// What the handles of one file share.
 pub(super) struct Inode {
@@ -43,7 +43,7 @@ pub(super) struct InodeState {
 pub(super) struct Patch {
     pub at: u64,
     pub bytes: Bytes,
-    pub drives: Vec<DriveId>,
+    pub drives: Vec<MirrorDriveId>,
 }
 
 impl Patch {

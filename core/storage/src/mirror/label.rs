@@ -13,7 +13,7 @@ const HEADER: usize = 16;
 /// The length of a label file. It is allocated once, so that a full drive can still be written to.
 pub(super) const FILE_BYTES: usize = 64 << 10;
 
-pub(super) type DriveId = u64;
+pub(super) type MirrorDriveId = u64;
 
 /// Orders the layouts of one store. No two different layouts have the same epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -40,7 +40,7 @@ pub(super) enum Phase {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Member {
-    pub id: DriveId,
+    pub id: MirrorDriveId,
     /// Where the drive was last seen.
     pub path: PathBuf,
 }
@@ -53,14 +53,14 @@ pub(super) struct Layout {
     pub phase: Phase,
     pub members: Vec<Member>,
     /// The drives whose legs are in sync.
-    pub legs: Vec<DriveId>,
+    pub legs: Vec<MirrorDriveId>,
     /// The drives whose legs were complete when they were struck out, most recent first.
-    pub outdated: Vec<DriveId>,
+    pub outdated: Vec<MirrorDriveId>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Label {
-    pub drive: DriveId,
+    pub drive: MirrorDriveId,
     /// The highest start number that has been reserved.
     pub reserved: u64,
     pub layout: Layout,
@@ -88,11 +88,11 @@ impl Layout {
         }
     }
 
-    pub(super) fn member(&self, id: DriveId) -> Option<&Member> {
+    pub(super) fn member(&self, id: MirrorDriveId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }
 
-    pub(super) fn ids(&self) -> Vec<DriveId> {
+    pub(super) fn ids(&self) -> Vec<MirrorDriveId> {
         self.members.iter().map(|member| member.id).collect()
     }
 }
@@ -149,7 +149,6 @@ impl Label {
 }
 
 /// Parses a label and encodes it again, for the fuzzer. `None` if it is not valid.
-#[doc(hidden)]
 pub fn reencode_label(bytes: &[u8]) -> Option<Vec<u8>> {
     Label::decode(bytes).ok()?.encode()
 }
@@ -188,7 +187,7 @@ fn decode_body(mut body: &[u8]) -> Option<Label> {
         });
         body = rest;
     }
-    let mut ids = || -> Option<Vec<DriveId>> {
+    let mut ids = || -> Option<Vec<MirrorDriveId>> {
         let count = body.try_get_u16().ok()?;
         (0..count).map(|_| body.try_get_u64().ok()).collect()
     };

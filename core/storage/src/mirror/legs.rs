@@ -26,7 +26,7 @@ use super::drive::{Drive, Leg};
 use super::error::Problems;
 use super::file::MirroredFile;
 use super::inode::Inode;
-use super::label::{DriveId, Label, Layout};
+use super::label::{Label, Layout, MirrorDriveId};
 use super::rules::{self, Effect, Outcome};
 use super::workers::{self, Deadline, Job, Workers};
 use super::{LegState, MirrorDriveStatus, MirrorError, MirrorOptions, MirrorStatus};
@@ -52,14 +52,14 @@ pub(super) struct State {
     /// A leg that is being copied. It gets every change, but its results do not count.
     pub joining: Option<Arc<Leg>>,
     /// The members that are online.
-    pub drives: BTreeMap<DriveId, Arc<Drive>>,
+    pub drives: BTreeMap<MirrorDriveId, Arc<Drive>>,
     /// Counts changes to the layout. The labels are up to date if `recorded` equals it.
     pub version: u64,
     pub recorded: u64,
     /// The previous members, while a change of members is not recorded.
-    pub previous_members: Option<Vec<DriveId>>,
+    pub previous_members: Option<Vec<MirrorDriveId>>,
     /// Drives that may hold the files of a former leg.
-    pub leftovers: BTreeSet<DriveId>,
+    pub leftovers: BTreeSet<MirrorDriveId>,
     pub troubles: BTreeMap<PathBuf, Trouble>,
     /// Kept when a drive goes offline, because they know whether it still hangs.
     pub workers: BTreeMap<PathBuf, Arc<Workers>>,
@@ -131,7 +131,7 @@ impl State {
         }
     }
 
-    pub(super) fn leg_on(&self, id: DriveId) -> Option<Arc<Leg>> {
+    pub(super) fn leg_on(&self, id: MirrorDriveId) -> Option<Arc<Leg>> {
         self.legs.iter().find(|leg| leg.drive.id == id).cloned()
     }
 
@@ -139,7 +139,7 @@ impl State {
         self.drives.values().find(|drive| drive.path == path)
     }
 
-    pub(super) fn online(&self) -> Vec<DriveId> {
+    pub(super) fn online(&self) -> Vec<MirrorDriveId> {
         self.drives.keys().copied().collect()
     }
 
@@ -156,7 +156,7 @@ impl State {
     }
 
     /// Takes a leg out of the in-sync legs, unless it is the last one. Returns whether it did.
-    pub(super) fn remove_leg(&mut self, id: DriveId) -> bool {
+    pub(super) fn remove_leg(&mut self, id: MirrorDriveId) -> bool {
         if self.legs.len() < 2 || self.leg_on(id).is_none() {
             return false;
         }
@@ -385,7 +385,7 @@ impl Mirror {
     /// Writes the labels until they are up to date. The caller holds `labels`.
     pub(super) async fn record_locked(
         &self,
-        is_quorum: fn(&[DriveId], &[DriveId]) -> bool,
+        is_quorum: fn(&[MirrorDriveId], &[MirrorDriveId]) -> bool,
     ) -> Result<(), MirrorError> {
         while !self.is_recorded() {
             let (layout, version, previous) = {
@@ -435,7 +435,7 @@ impl Mirror {
         &self,
         layout: &Layout,
         reserved: u64,
-    ) -> (Vec<DriveId>, Vec<(Arc<Drive>, String)>) {
+    ) -> (Vec<MirrorDriveId>, Vec<(Arc<Drive>, String)>) {
         let drives: Vec<_> = self.state.lock().drives.values().cloned().collect();
         let write = |drive: &Arc<Drive>| {
             drive.write_label(&Label {

@@ -16,7 +16,7 @@ use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::random;
 
 use super::drive::{self, Access, Contents, Drive, Leg};
-use super::label::{DriveId, Label, Member, Phase};
+use super::label::{Label, Member, MirrorDriveId, Phase};
 use super::legs::{Mirror, State};
 use super::{MAX_COPIES, MirrorError, keys, resync, rules, workers};
 
@@ -41,7 +41,7 @@ impl Goal {
     }
 
     /// The leg that the next new one replaces, if any. Each surplus leg has already replaced one.
-    fn next_to_leave(&self, state: &State) -> Option<DriveId> {
+    fn next_to_leave(&self, state: &State) -> Option<MirrorDriveId> {
         let mut leaving = state.legs.iter().filter(|leg| !self.is_usable(&leg.drive));
         leaving
             .nth(state.legs.len().saturating_sub(self.copies))
@@ -61,10 +61,10 @@ enum Step {
     Record,
     Attach(PathBuf),
     /// An offline member whose path now holds another member.
-    DropReplaced(DriveId),
+    DropReplaced(MirrorDriveId),
     Repair,
     AddLeg(Vec<Arc<Drive>>),
-    DropLeg(DriveId),
+    DropLeg(MirrorDriveId),
     Erase(Arc<Drive>),
 }
 
@@ -401,7 +401,7 @@ pub(super) async fn release_if_failed(
 }
 
 /// Removes a member from the quorum. If it is online, it still gets the label that says so.
-async fn remove_member(mirror: &Mirror, id: DriveId) -> Result<(), MirrorError> {
+async fn remove_member(mirror: &Mirror, id: MirrorDriveId) -> Result<(), MirrorError> {
     let _labels = mirror.labels.lock().await;
     mirror.record_locked(rules::is_half).await?;
     {

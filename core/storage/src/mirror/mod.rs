@@ -47,7 +47,6 @@ use std::time::Duration;
 
 pub use convert::{UNFINISHED_MIRROR, convert_to_mirror};
 pub use error::MirrorError;
-#[doc(hidden)]
 pub use label::reencode_label;
 use legs::Mirror;
 use minikv_base::env::disk::Disk;
@@ -185,7 +184,6 @@ impl MirroredDisk {
     }
 
     /// Whether the drive has files of a former leg, which a new one would replace. Does no I/O.
-    #[doc(hidden)]
     pub fn has_leftovers(&self, drive: &Path) -> bool {
         let state = self.mirror.state.lock();
         state
@@ -217,7 +215,6 @@ impl MirroredDisk {
     }
 
     /// Tests the drive at `path`. If it has failed, closes its files so that it can be unmounted.
-    #[doc(hidden)]
     pub async fn release_if_failed(&self, path: &Path) -> Result<(), MirrorError> {
         let path = absolute_path(path)?;
         let Some(drive) = self.mirror.state.lock().drive_at(&path).cloned() else {

@@ -17,7 +17,7 @@ use minikv_base::env::disk::{File, Open};
 use super::drive::{self, Drive, Leg};
 use super::file::MirroredFile;
 use super::inode::Inode;
-use super::label::DriveId;
+use super::label::MirrorDriveId;
 use super::legs::Mirror;
 use super::namespace::inode_at;
 use super::{MAX_LAG, MirrorError, keys};
@@ -59,7 +59,7 @@ pub(super) async fn erase(mirror: &Arc<Mirror>, drive: &Arc<Drive>) -> Result<()
 pub(super) async fn add_leg(
     mirror: &Arc<Mirror>,
     drive: &Arc<Drive>,
-    source: Option<DriveId>,
+    source: Option<MirrorDriveId>,
 ) -> Result<(), MirrorError> {
     erase(mirror, drive).await?;
     tracing::info!(drive = %drive.path.display(), "copying the data directory to a drive");
@@ -96,7 +96,11 @@ fn interrupted() -> io::Error {
     io::Error::other("the copy of the data directory was interrupted")
 }
 
-async fn copy(mirror: &Arc<Mirror>, leg: &Arc<Leg>, source: Option<DriveId>) -> io::Result<()> {
+async fn copy(
+    mirror: &Arc<Mirror>,
+    leg: &Arc<Leg>,
+    source: Option<MirrorDriveId>,
+) -> io::Result<()> {
     let deadline = mirror.options.deadline;
     mirror.state.lock().leftovers.insert(leg.drive.id);
     leg.drive.create_leg().run(deadline).await?;
@@ -191,7 +195,7 @@ async fn copy_file(
     mirror: &Mirror,
     leg: &Arc<Leg>,
     file: &MirroredFile,
-    source: Option<DriveId>,
+    source: Option<MirrorDriveId>,
 ) -> io::Result<bool> {
     let deadline = mirror.options.deadline;
     let check = || {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use rustix::io::Errno;
 
-use super::label::{DriveId, Epoch, Layout, Phase};
+use super::label::{Epoch, Layout, MirrorDriveId, Phase};
 
 /// The unit in which files are read and written.
 pub(super) const PAGE: usize = 4096;
@@ -15,18 +15,18 @@ pub(super) const PAGE: usize = 4096;
 /// The contents of a leg: each relative path with its length, or `None` for a directory.
 pub(super) type Tree = BTreeMap<PathBuf, Option<u64>>;
 
-fn count_among(members: &[DriveId], drives: &[DriveId]) -> usize {
+fn count_among(members: &[MirrorDriveId], drives: &[MirrorDriveId]) -> usize {
     members.iter().filter(|id| drives.contains(id)).count()
 }
 
 /// Whether `drives` suffice for a start. They then include a drive of every earlier label write.
-pub(super) fn is_majority(members: &[DriveId], drives: &[DriveId]) -> bool {
+pub(super) fn is_majority(members: &[MirrorDriveId], drives: &[MirrorDriveId]) -> bool {
     minikv_base::planted!("mirror-starts-with-half" => return is_half(members, drives));
     2 * count_among(members, drives) > members.len()
 }
 
 /// Whether `drives` suffice for a label write of a running mirror.
-pub(super) fn is_half(members: &[DriveId], drives: &[DriveId]) -> bool {
+pub(super) fn is_half(members: &[MirrorDriveId], drives: &[MirrorDriveId]) -> bool {
     2 * count_among(members, drives) >= members.len()
 }
 
@@ -139,8 +139,8 @@ mod tests {
     #[test]
     fn every_start_meets_every_label_write() {
         for count in 1..=6 {
-            let members: Vec<DriveId> = (0..count).collect();
-            let subset = |mask: u64| -> Vec<DriveId> {
+            let members: Vec<MirrorDriveId> = (0..count).collect();
+            let subset = |mask: u64| -> Vec<MirrorDriveId> {
                 (0..count).filter(|id| mask >> id & 1 == 1).collect()
             };
             for mask in 0..1 << count {

@@ -19,14 +19,14 @@ use minikv_base::env::disk::Disk;
 use minikv_base::env::random;
 
 use super::drive::{Access, Drive, Leg};
-use super::label::{DriveId, Label, Layout, Member, Phase};
+use super::label::{Label, Layout, Member, MirrorDriveId, Phase};
 use super::legs::{Mirror, State, Targets};
 use super::rules::{self, Tree};
 use super::survey::{Store, Survey};
 use super::workers::{self, Job};
 use super::{MAX_COPIES, MirrorError, MirrorOptions, recovery};
 
-type Labels = BTreeMap<DriveId, Label>;
+type Labels = BTreeMap<MirrorDriveId, Label>;
 
 pub(super) async fn open(
     disk: Arc<dyn Disk>,
@@ -152,7 +152,7 @@ async fn create(
 async fn enter(
     mirror: &Mirror,
     phase: Phase,
-    is_quorum: fn(&[DriveId], &[DriveId]) -> bool,
+    is_quorum: fn(&[MirrorDriveId], &[MirrorDriveId]) -> bool,
 ) -> Result<(), MirrorError> {
     {
         let mut state = mirror.state.lock();
@@ -212,7 +212,7 @@ async fn attach(
 /// The in-sync legs on online drives.
 fn current_legs(state: &State, labels: &Labels) -> Vec<Arc<Leg>> {
     // Each start reserves its number on all legs that it keeps. A leg without it was put back from an older copy.
-    let is_current = |id: &&DriveId| {
+    let is_current = |id: &&MirrorDriveId| {
         labels
             .get(id)
             .is_some_and(|label| label.reserved >= state.layout.epoch.start)
@@ -363,7 +363,7 @@ async fn open_for_writing(
     let mut chosen = choose_legs(mirror, labels)?;
     // A leg that was put back from an older copy must not get the newest label, which would make it look current.
     let start = store.reserved + 1;
-    let is_rolled_back = |id: &DriveId| {
+    let is_rolled_back = |id: &MirrorDriveId| {
         let is_dropped = chosen.legs.iter().all(|leg| leg.drive.id != *id);
         store.layout.legs.contains(id)
             && labels.get(id).is_some_and(|label| {
@@ -373,7 +373,7 @@ async fn open_for_writing(
     };
     let held_back: Vec<_> = {
         let drives = &mut mirror.state.lock().drives;
-        let ids: Vec<DriveId> = drives.keys().copied().filter(is_rolled_back).collect();
+        let ids: Vec<MirrorDriveId> = drives.keys().copied().filter(is_rolled_back).collect();
         ids.iter()
             .filter_map(|id| drives.remove_entry(id))
             .collect()
@@ -407,7 +407,7 @@ fn adopt(mirror: &Mirror, chosen: &Chosen, start: u64, has_quorum: bool) {
         ..
     } = &mut *mirror.state.lock();
     legs.clone_from(&chosen.legs);
-    let is_leg = |id: &DriveId| legs.iter().any(|leg| leg.drive.id == *id);
+    let is_leg = |id: &MirrorDriveId| legs.iter().any(|leg| leg.drive.id == *id);
     layout.outdated = [&layout.legs[..], &layout.outdated].concat();
     layout.outdated.retain(|id| !is_leg(id));
     leftovers.retain(|id| !is_leg(id));

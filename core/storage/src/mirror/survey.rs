@@ -9,7 +9,7 @@ use minikv_base::env::disk::Disk;
 
 use super::drive::{self, Contents};
 use super::error::Problems;
-use super::label::{DriveId, Label, Layout, Phase};
+use super::label::{Label, Layout, MirrorDriveId, Phase};
 use super::workers::{self, Deadline, Workers};
 use super::{MirrorError, MirrorOptions, rules};
 
@@ -120,7 +120,7 @@ impl Survey {
                 .max_by_key(|(_, label)| label.layout.epoch);
             let (path, layout) =
                 newest.map(|(path, label)| (path.clone(), label.layout.clone()))?;
-            let seen: Vec<DriveId> = self
+            let seen: Vec<MirrorDriveId> = self
                 .labels_of(store)
                 .map(|(_, label)| label.drive)
                 .collect();

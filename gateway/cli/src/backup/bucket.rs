@@ -23,9 +23,9 @@ use super::unreadable::is_refusal;
 use super::versions::{FileVersions, HiddenFiles};
 use crate::client::ClientCall;
 use crate::client::endpoint::Endpoint;
+use crate::client::profile::Profile;
 use crate::connection::{ClientCredentials, ServerConnection};
 use crate::exit::{Exit, Failure};
-use crate::profile::Profile;
 
 const ENDPOINT: &str = "MINIKV_BACKUP_ENDPOINT";
 const ACCESS_KEY: &str = "MINIKV_BACKUP_ACCESS_KEY";
@@ -168,12 +168,12 @@ impl BackupBucket {
         }
     }
 
-    pub async fn read_version(&self, file: &str, id: &str) -> Result<Bytes, Failure> {
+    pub(crate) async fn read_version(&self, file: &str, id: &str) -> Result<Bytes, Failure> {
         let call = self.call(Method::GET, file).query("versionId", id);
         self.connection.download(call, None).await
     }
 
-    pub async fn list_hidden(&self, folder: &str) -> Result<HiddenFiles, Failure> {
+    pub(crate) async fn list_hidden(&self, folder: &str) -> Result<HiddenFiles, Failure> {
         let prefix = format!("{}{folder}/", self.prefix);
         let keys = self.versions.hidden(&self.connection, &self.name, &prefix);
         let files = keys

@@ -15,12 +15,13 @@
 
 use std::collections::BTreeSet;
 
-use minikv_admin::http::backups::BackedUpStore;
+use minikv_admin::backups::BackedUpStore;
 use minikv_base::env::clock;
 
-use super::destination::{BackupDestination, damage_failure};
+use super::destination::{BackupDestination, damage_failure, is_damage};
 use super::manifest::{self, DATA, FINISHED, Manifest, UNFINISHED, is_in_future, writer_of};
 use crate::exit::{Exit, Failure};
+use crate::output::Output;
 
 pub struct BackupCatalog {
     /// Oldest first.
@@ -85,9 +86,16 @@ impl ListedBackup {
         }
     }
 
+    /// Whether it is older than the last backup that recorded its name. A later one may have pruned
+    /// that backup without recording its own, as releases up to 0.6 do.
+    fn precedes(&self, recorded: &str) -> bool {
+        let mut follows = self.outline.iter().flat_map(|own| &own.follows);
+        *self.name < *recorded && !follows.any(|names| names.contains(recorded))
+    }
+
     /// Whether it has changes that `other` lacks, and nothing shows which was taken first. Either a
     /// clock was wrong, or the store was rolled back between the two.
-    pub fn may_follow(&self, other: &ListedBackup) -> bool {
+    pub(crate) fn may_follow(&self, other: &ListedBackup) -> bool {
         let (Ok(own), Ok(theirs)) = (&self.outline, &other.outline) else {
             return false;
         };
@@ -103,12 +111,12 @@ impl ListedBackup {
 impl BackupCatalog {
     /// `names` are sorted. Fails only if the destination is unavailable.
     pub async fn read(
-        place: &BackupDestination,
+        destination: &BackupDestination,
         names: Vec<String>,
     ) -> Result<BackupCatalog, Failure> {
         let mut by_name = Vec::new();
         for name in names {
-            let outline = match Manifest::read(place, FINISHED, &name).await {
+            let outline = match Manifest::read(destination, FINISHED, &name).await {
                 Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
                 read => read.map(BackupOutline::from),
             };
@@ -140,27 +148,47 @@ impl BackupCatalog {
 
     pub fn newest(
         &self,
-        place: &BackupDestination,
+        destination: &BackupDestination,
         prefix: &str,
     ) -> Result<&ListedBackup, Failure> {
         self.matching(prefix).next().ok_or_else(|| {
-            Failure::new(Exit::NotFound, format!("{place} has no backup {prefix}"))
-                .fix(format!("minikv backup {place} --list"))
+            Failure::new(
+                Exit::NotFound,
+                format!("{destination} has no backup {prefix}"),
+            )
+            .fix(format!("minikv backup {destination} --list"))
         })
     }
 
-    /// Fails if the files of a backup that is newer than `newest` have lost their manifest.
-    pub async fn check_for_lost_manifest(
+    /// Fails if a backup that is newer than `newest` has left its name or its files, but no manifest.
+    pub(crate) async fn check_for_lost_manifest(
         &self,
-        place: &BackupDestination,
+        destination: &BackupDestination,
         newest: &str,
         prefix: &str,
+        output: Output,
     ) -> Result<(), Failure> {
+        let last = match manifest::newest(destination).await {
+            // It must not keep intact backups from being restored.
+            Err(failure) if is_damage(&failure) => {
+                output.warn(&failure);
+                None
+            }
+            read => read?,
+        };
         // In this order, because a running backup has a manifest before its data, and a finished
         // manifest before it deletes the unfinished one.
-        let files = place.list(DATA).await?;
-        let mut others = manifest::names(place, UNFINISHED).await?;
-        others.extend(manifest::names(place, FINISHED).await?);
+        let files = destination.list(DATA).await?;
+        let mut others = manifest::names(destination, UNFINISHED).await?;
+        let finished = manifest::names(destination, FINISHED).await?;
+        if let Some(last) = last
+            && last.starts_with(prefix)
+            && !finished.contains(&last)
+            && self.find(newest).is_some_and(|own| own.precedes(&last))
+        {
+            return Err(missing(destination, &last, newest));
+        }
+        others.extend(finished);
         others.retain(|name| self.find(name).is_none());
         let outlines = self.backups.iter().flat_map(|backup| &backup.outline);
         let used: BTreeSet<&String> = outlines.flat_map(|outline| &outline.sources).collect();
@@ -176,20 +204,20 @@ impl BackupCatalog {
                 // A later run takes over the files of an interrupted one, and deletes its manifest.
                 && others.iter().all(|other| other.as_str() < *name)
             });
-        lost.map_or(Ok(()), |name| Err(missing(place, name, newest)))
+        lost.map_or(Ok(()), |name| Err(missing(destination, name, newest)))
     }
 }
 
 /// The error for a destination that has lost its newest backup.
-pub fn missing(place: &BackupDestination, name: &str, previous: &str) -> Failure {
-    damage_failure(format!("the newest backup, {name}, is missing from {place}")).fix(format!(
+pub fn missing(destination: &BackupDestination, name: &str, previous: &str) -> Failure {
+    damage_failure(format!("the newest backup, {name}, is missing from {destination}")).fix(format!(
         "put its manifest back, or take a new backup; to use the previous one, pass --name {previous}"
     ))
 }
 
 #[cfg(test)]
 mod tests {
-    use minikv_admin::http::backups::BackedUpGroup;
+    use minikv_admin::backups::BackedUpGroup;
 
     use super::*;
 

@@ -21,39 +21,42 @@ use crate::exit::{Exit, Failure};
 use crate::output::Output;
 
 /// `wanted` is a name or a prefix of one.
-pub async fn for_restore(
-    place: &BackupDestination,
+pub(crate) async fn for_restore(
+    destination: &BackupDestination,
     wanted: Option<&str>,
     accept_loss: bool,
     output: Output,
 ) -> Result<Manifest, Failure> {
-    let (names, prefix) = (manifest::finished(place).await?, wanted.unwrap_or_default());
+    let (names, prefix) = (
+        manifest::finished(destination).await?,
+        wanted.unwrap_or_default(),
+    );
     if names.iter().any(|name| name == prefix) {
-        return Manifest::read(place, FINISHED, prefix).await;
+        return Manifest::read(destination, FINISHED, prefix).await;
     }
-    let catalog = BackupCatalog::read(place, names).await?;
-    let newest = catalog.newest(place, prefix)?;
-    let complete = catalog.check_for_lost_manifest(place, &newest.name, prefix);
+    let catalog = BackupCatalog::read(destination, names).await?;
+    let newest = catalog.newest(destination, prefix)?;
+    let complete = catalog.check_for_lost_manifest(destination, &newest.name, prefix, output);
     match complete.await {
         Err(failure) if accept_loss && is_damage(&failure) => output.warning(&failure.what),
         checked => checked?,
     }
     let mut readable = None;
     if accept_loss {
-        readable = newest_readable(place, &catalog, prefix, output).await?;
+        readable = newest_readable(destination, &catalog, prefix, output).await?;
     }
     let chosen = readable.unwrap_or(newest);
-    if let Some(doubt) = doubt_about(chosen, place, &catalog, prefix, output)? {
+    if let Some(doubt) = doubt_about(chosen, destination, &catalog, prefix, output)? {
         let fix = "choose one of them by its full name: --name NAME";
         return Err(Failure::new(Exit::Precondition, doubt).fix(fix));
     }
-    Manifest::read(place, FINISHED, &chosen.name).await
+    Manifest::read(destination, FINISHED, &chosen.name).await
 }
 
 /// Why another backup may be the wanted one. Also mentions every other store.
 fn doubt_about(
     chosen: &ListedBackup,
-    place: &BackupDestination,
+    destination: &BackupDestination,
     catalog: &BackupCatalog,
     prefix: &str,
     output: Output,
@@ -65,7 +68,7 @@ fn doubt_about(
         match outline {
             Ok(other) if seen.insert(&other.store.cluster) => {
                 let what = format!(
-                    "{place} also holds another store: {}",
+                    "{destination} also holds another store: {}",
                     describe(name, other)
                 );
                 output.hint(&what, &format!("to restore that one, pass --name {name}"));
@@ -104,7 +107,7 @@ fn describe(name: &str, backup: &BackupOutline) -> String {
 
 /// The newest backup with this prefix whose manifest and pages are intact.
 async fn newest_readable<'a>(
-    place: &BackupDestination,
+    destination: &BackupDestination,
     catalog: &'a BackupCatalog,
     prefix: &str,
     output: Output,
@@ -112,13 +115,13 @@ async fn newest_readable<'a>(
     let mut store = None;
     for listed in catalog.matching(prefix) {
         let name = &listed.name;
-        let failure = match Manifest::read(place, FINISHED, name).await {
+        let failure = match Manifest::read(destination, FINISHED, name).await {
             Ok(backup) => {
                 let own = &backup.store.cluster;
                 if *store.get_or_insert_with(|| own.clone()) != *own {
                     continue;
                 }
-                match check_pages(place, &backup).await {
+                match check_pages(destination, &backup).await {
                     Ok(()) => return Ok(Some(listed)),
                     Err(failure) => failure,
                 }
@@ -136,15 +139,15 @@ async fn newest_readable<'a>(
     Ok(None)
 }
 
-async fn check_pages(place: &BackupDestination, backup: &Manifest) -> Result<(), Failure> {
-    page::read_all(place, &backup.pages, |pages| {
+async fn check_pages(destination: &BackupDestination, backup: &Manifest) -> Result<(), Failure> {
+    page::read_all(destination, &backup.pages, |pages| {
         pages.map(|(_, page)| page.map(drop)).try_collect()
     })
     .await
 }
 
 /// Adds the remedy to a failure that damaged metadata has caused.
-pub fn suggest_earlier(failure: Failure) -> Failure {
+pub(crate) fn suggest_earlier(failure: Failure) -> Failure {
     if is_damage(&failure) && failure.fix.is_none() {
         return failure.fix("choose another backup with --name NAME. Without --name, --accept-loss selects the newest one whose metadata is readable");
     }

@@ -55,11 +55,11 @@ pub fn damaged(file: &str, how: impl std::fmt::Display) -> Failure {
     damage_failure(format!("{file} of the backup {how}"))
 }
 
-pub fn damage_failure(what: String) -> Failure {
+pub(crate) fn damage_failure(what: String) -> Failure {
     as_damage(Failure::new(Exit::Failure, what))
 }
 
-pub fn as_damage(mut failure: Failure) -> Failure {
+pub(crate) fn as_damage(mut failure: Failure) -> Failure {
     failure.code = Some(DAMAGED.to_owned());
     failure
 }
@@ -70,7 +70,7 @@ pub fn is_damage(failure: &Failure) -> bool {
 }
 
 /// The damage, if a failure of `read_raw` proves that the bytes do not exist.
-pub fn absence(file: &str, failure: &Failure) -> Option<Failure> {
+pub(crate) fn absence(file: &str, failure: &Failure) -> Option<Failure> {
     match (failure.exit, failure.code.as_deref()) {
         (Exit::NotFound, _) => Some(damaged(file, "is missing")),
         (_, Some("InvalidRange")) => Some(damaged(file, "is too short")),
@@ -150,7 +150,11 @@ impl BackupStorage {
     }
 
     /// Like `read`, for a caller that tells an unreadable file from an absent one (`absence`).
-    pub async fn read_raw(&self, file: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
+    pub(crate) async fn read_raw(
+        &self,
+        file: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<Bytes, Failure> {
         match self {
             BackupStorage::Bucket(bucket) => bucket.read(file, range).await,
             BackupStorage::Dir(dir) => {

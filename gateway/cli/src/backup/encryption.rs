@@ -49,7 +49,7 @@ impl std::fmt::Display for BackupDestination {
     }
 }
 
-pub fn not_authentic(file: &str) -> Failure {
+pub(crate) fn not_authentic(file: &str) -> Failure {
     damaged(file, "is damaged: it fails authentication")
 }
 
@@ -85,7 +85,7 @@ impl BackupDestination {
     }
 
     /// Adds `encrypted` to the JSON that describes one of its backups.
-    pub fn with_encryption(&self, mut backup: serde_json::Value) -> serde_json::Value {
+    pub(crate) fn with_encryption(&self, mut backup: serde_json::Value) -> serde_json::Value {
         backup["encrypted"] = self.is_encrypted().into();
         backup
     }
@@ -154,14 +154,14 @@ impl BackupDestination {
         }
     }
 
-    pub async fn warn_about_key_copies(&self, output: Output) -> Result<(), Failure> {
+    pub(crate) async fn warn_about_key_copies(&self, output: Output) -> Result<(), Failure> {
         if let Some(key) = self.key().await? {
             key.warn_about_copies(output);
         }
         Ok(())
     }
 
-    pub async fn change_password(&self, new: &BackupPassword) -> Result<(), Failure> {
+    pub(crate) async fn change_password(&self, new: &BackupPassword) -> Result<(), Failure> {
         let Some(old) = &self.password else {
             let reason = "a change of the password needs the current one";
             return Err(key_files::password_needed(reason));
@@ -249,14 +249,14 @@ mod tests {
     /// Tokio makes a task yield after about a hundred locks, even if it has just acquired one.
     #[tokio::test]
     async fn reads_never_wait_for_each_other_once_the_password_is_checked() {
-        let place = BackupDestination {
+        let destination = BackupDestination {
             storage: BackupStorage::Dir("unused".into()),
             password: None,
             state: Mutex::new(KeyState::Absent),
             unlocking: tokio::sync::Mutex::new(()),
         };
         for _ in 0..1000 {
-            assert!(matches!(place.key().now_or_never(), Some(Ok(None))));
+            assert!(matches!(destination.key().now_or_never(), Some(Ok(None))));
         }
     }
 }

@@ -3,8 +3,8 @@
 //! Always true: no backup or verification fails because it could not be recorded.
 
 use http::Method;
-use minikv_admin::http::backup_history::ROUTE;
-use minikv_admin::http::backup_record::{BackupEvent, BackupReport, BackupStatus};
+use minikv_admin::backup_history::ROUTE;
+use minikv_admin::backup_record::{BackupEvent, BackupReport, BackupStatus};
 
 use super::source::in_time;
 use crate::client::body::CallBody;

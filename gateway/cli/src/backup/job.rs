@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use indicatif::BinaryBytes;
-use minikv_admin::http::backup_record::{
+use minikv_admin::backup_record::{
     BackupEvent, BackupReport, DestinationRecord, RecordedBackup, age_ms, encryption_text,
 };
 use minikv_base::env::clock;
@@ -28,7 +28,7 @@ use crate::output::Output;
 
 pub struct BackupJob<'a> {
     args: &'a BackupArgs,
-    place: &'a BackupDestination,
+    destination: &'a BackupDestination,
     output: Output,
     /// The server's record, or what this process has seen if the server has none.
     known: DestinationRecord,
@@ -45,10 +45,10 @@ pub struct BackupJob<'a> {
 }
 
 impl<'a> BackupJob<'a> {
-    pub fn new(args: &'a BackupArgs, place: &'a BackupDestination, output: Output) -> Self {
+    pub fn new(args: &'a BackupArgs, destination: &'a BackupDestination, output: Output) -> Self {
         BackupJob {
             args,
-            place,
+            destination,
             output,
             known: DestinationRecord::default(),
             damaged_files: BTreeSet::new(),
@@ -62,7 +62,7 @@ impl<'a> BackupJob<'a> {
     /// Limits the transfers to and from a bucket. For a directory, it limits the reads from the
     /// server, and those of a verification.
     pub fn limit_bandwidth(&self, bytes_per_second: u64) {
-        if let BackupStorage::Bucket(bucket) = self.place.storage() {
+        if let BackupStorage::Bucket(bucket) = self.destination.storage() {
             bucket.connection.bandwidth.set(bytes_per_second);
         } else {
             self.bandwidth.set(bytes_per_second);
@@ -73,7 +73,7 @@ impl<'a> BackupJob<'a> {
         (self.has_begun, self.has_copied) = (false, false);
         // A restarted server may have new ports or keys.
         let server = self.args.target.connection()?;
-        preflight::check_location(self.place, &server)?;
+        preflight::check_location(self.destination, &server)?;
         let has_record = match self.read_record(&server).await {
             // The request for the backup is denied too, with a more useful message.
             Err(failure) if self.args.every.is_none() && failure.exit == Exit::Denied => false,
@@ -83,18 +83,19 @@ impl<'a> BackupJob<'a> {
         if let Some(every_seconds) = self.args.every {
             self.report(None, BackupEvent::Scheduled { every_seconds })
                 .await;
-            if let BackupStorage::Bucket(bucket) = self.place.storage() {
+            if let BackupStorage::Bucket(bucket) = self.destination.storage() {
                 // The keys of the first run were read a moment ago.
                 bucket.connection.renew_keys(Duration::from_secs(1)).await?;
             }
         }
-        if let Err(failure) = self.place.prepare(self.output).await {
+        if let Err(failure) = self.destination.prepare(self.output).await {
             self.record_unreadable_backup(&failure).await;
             return Err(failure);
         }
-        let (args, place, last) = (self.args, self.place, self.known.backup.as_ref());
-        let is_new = preflight::check_contents(args, place, last, has_record, self.output).await?;
-        preflight::warn_about_shared_disk(place, &server, self.output).await;
+        let (args, destination, last) = (self.args, self.destination, self.known.backup.as_ref());
+        let is_new =
+            preflight::check_contents(args, destination, last, has_record, self.output).await?;
+        preflight::warn_about_shared_disk(destination, &server, self.output).await;
         let mut taken = self.take(&server, self.args.full, is_new).await?;
         let mut verified = false;
         if taken.manifest.lost() == 0 && self.is_verification_due() {
@@ -115,11 +116,11 @@ impl<'a> BackupJob<'a> {
 
     /// The rest of the interval, if this schedule was healthy before a restart. In any other case a
     /// run is due, and reports what is wrong.
-    pub async fn time_until_due(&mut self) -> Option<Duration> {
+    pub(crate) async fn time_until_due(&mut self) -> Option<Duration> {
         let server = self.args.target.connection().ok()?;
         self.read_record(&server).await.ok()?;
         let last = self.known.backup.as_ref()?;
-        let names = manifest::names(self.place, FINISHED).await.ok()?;
+        let names = manifest::names(self.destination, FINISHED).await.ok()?;
         let is_healthy =
             names.contains(&last.name) && !self.known.failed && !self.known.is_damaged();
         if !is_healthy || self.known.every_seconds != self.args.every {
@@ -134,7 +135,7 @@ impl<'a> BackupJob<'a> {
         let Some(status) = history::read(server).await? else {
             return Ok(false);
         };
-        let label = self.place.label();
+        let label = self.destination.label();
         let mut records = status.destinations.into_iter().map(|one| one.record);
         match records.find(|one| one.destination == label && one.backup.is_some()) {
             Some(record) => self.known = record,
@@ -151,7 +152,7 @@ impl<'a> BackupJob<'a> {
         {
             let store = backup.map(|backup| backup.store.cluster.clone());
             let report = BackupReport {
-                destination: self.place.label(),
+                destination: self.destination.label(),
                 store,
                 event,
             };
@@ -170,7 +171,7 @@ impl<'a> BackupJob<'a> {
         let taken = Box::pin(take::run(
             client,
             self.bandwidth.download.clone(),
-            self.place,
+            self.destination,
             &self.damaged_files,
             BackupPlan {
                 full,
@@ -187,7 +188,7 @@ impl<'a> BackupJob<'a> {
                 name: backup.name.clone(),
                 duration_ms: began.elapsed().as_millis() as u64,
                 bytes: backup.bytes(),
-                encrypted: Some(self.place.is_encrypted()),
+                encrypted: Some(self.destination.is_encrypted()),
                 series: backup.series.clone(),
             };
             // A schedule whose verification keeps failing must become overdue.
@@ -209,7 +210,7 @@ impl<'a> BackupJob<'a> {
         self.known.is_damaged() || (self.args.every.is_some() && is_old)
     }
 
-    pub async fn backup_to_verify(&mut self) -> Result<Manifest, Failure> {
+    pub(crate) async fn backup_to_verify(&mut self) -> Result<Manifest, Failure> {
         let chosen = self.choose_backup().await;
         if let Err(failure) = &chosen {
             self.record_unreadable_backup(failure).await;
@@ -219,19 +220,22 @@ impl<'a> BackupJob<'a> {
 
     /// Without a name, fails unless the destination still has its newest backup.
     async fn choose_backup(&self) -> Result<Manifest, Failure> {
-        let (place, wanted) = (self.place, self.args.name.as_deref());
+        let (destination, wanted) = (self.destination, self.args.name.as_deref());
         // Before the listing, which must not be older than the record.
         let records = self.records_if_reachable().await;
-        let mut names = manifest::finished(place).await?;
+        let mut names = manifest::finished(destination).await?;
         names.retain(|name| name.starts_with(wanted.unwrap_or_default()));
-        let catalog = BackupCatalog::read(place, names).await?;
-        let mut newest = catalog.newest(place, wanted.unwrap_or_default())?;
+        let catalog = BackupCatalog::read(destination, names).await?;
+        let mut newest = catalog.newest(destination, wanted.unwrap_or_default())?;
         if wanted.is_none() {
-            newest = newest_by_record(place, &catalog, newest, records)?;
-            let complete = catalog.check_for_lost_manifest(place, &newest.name, "");
+            newest = newest_by_record(destination, &catalog, newest, records)?;
+            let complete =
+                catalog.check_for_lost_manifest(destination, &newest.name, "", self.output);
             complete.await?;
+            // A restore only warns of this damage.
+            manifest::newest(destination).await?;
         }
-        Manifest::read(place, FINISHED, &newest.name).await
+        Manifest::read(destination, FINISHED, &newest.name).await
     }
 
     /// A verification needs no server. Its report warns if one could not be reached.
@@ -252,7 +256,7 @@ impl<'a> BackupJob<'a> {
             && let Ok(server) = self.args.target.connection()
             && self.read_record(&server).await.is_ok()
             && let Some(last) = self.known.backup.clone()
-            && let Err(failure) = Manifest::read(self.place, FINISHED, &last.name).await
+            && let Err(failure) = Manifest::read(self.destination, FINISHED, &last.name).await
             && is_damage(&failure)
         {
             let (name, intact) = (last.name, false);
@@ -265,7 +269,7 @@ impl<'a> BackupJob<'a> {
     pub async fn verify(&mut self, backup: &Manifest) -> Result<(), Failure> {
         self.damaged_files.clear();
         let (bandwidth, found) = (&self.bandwidth.download, &mut self.damaged_files);
-        let result = verify::run(self.place, backup, bandwidth, found, self.output).await;
+        let result = verify::run(self.destination, backup, bandwidth, found, self.output).await;
         if result.as_ref().err().is_none_or(is_damage) {
             if let Some(finished) = self.unreported.take() {
                 self.report(Some(backup), finished).await;
@@ -280,31 +284,31 @@ impl<'a> BackupJob<'a> {
     async fn prune_and_print(&self, taken: &FinishedBackup, verified: bool) -> Result<(), Failure> {
         let BackupJob {
             args,
-            place,
+            destination,
             output,
             ..
         } = *self;
         let backup = &taken.manifest;
         // Do not prune if this backup is missing data, because older backups may still contain it.
         let keep = args.keep.filter(|_| backup.lost() == 0);
-        let pruned = prune::run(place, backup, keep, output).await;
+        let pruned = prune::run(destination, backup, keep, output).await;
         if keep.is_some()
-            && let BackupStorage::Bucket(bucket) = place.storage()
+            && let BackupStorage::Bucket(bucket) = destination.storage()
         {
             bucket.versions.warn_if_kept(output);
         }
         let deleted = pruned.as_deref().unwrap_or_default();
-        let mut json = place.with_encryption(backup.json());
+        let mut json = destination.with_encryption(backup.json());
         json["written_bytes"] = taken.written.into();
         json["paused_ms"] = taken.paused_ms.into();
         json["deleted"] = deleted.into();
         json["verified"] = verified.into();
         let mut text = format!(
-            "backup {} is in {place}: {} of data, {} newly written, {}",
+            "backup {} is in {destination}: {} of data, {} newly written, {}",
             backup.name,
             BinaryBytes(backup.bytes()),
             BinaryBytes(taken.written),
-            encryption_text(place.is_encrypted())
+            encryption_text(destination.is_encrypted())
         );
         text.extend(verified.then_some(", verified"));
         text.extend(deleted.iter().map(|name| format!("\ndeleted {name}")));
@@ -330,12 +334,12 @@ impl<'a> BackupJob<'a> {
 /// Checks `newest` against the last backup that the server has recorded for this destination. Fails
 /// if that is missing, and returns it instead if its manifest does not show its position.
 fn newest_by_record<'a>(
-    place: &BackupDestination,
+    destination: &BackupDestination,
     catalog: &'a BackupCatalog,
     newest: &'a ListedBackup,
     records: Vec<DestinationRecord>,
 ) -> Result<&'a ListedBackup, Failure> {
-    let label = place.label();
+    let label = destination.label();
     // The same directory may also be known by another path.
     let recorded = records.into_iter().filter_map(|record| {
         let is_here = |last: &RecordedBackup| catalog.find(&last.name).is_some();
@@ -354,5 +358,5 @@ fn newest_by_record<'a>(
     if is_other_disk {
         return Ok(newest);
     }
-    Err(catalog::missing(place, &last.name, &newest.name))
+    Err(catalog::missing(destination, &last.name, &newest.name))
 }

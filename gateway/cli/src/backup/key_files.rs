@@ -23,7 +23,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::Output;
 
 /// The folder of all encrypted files. Older versions never look into it, so they cannot prune it.
-pub const ENCRYPTED: &str = "minikv-encrypted";
+pub(crate) const ENCRYPTED: &str = "minikv-encrypted";
 const KEYS: &str = "minikv-encrypted/keys";
 const COPIES: [&str; 2] = ["minikv-encrypted/keys/1.key", "minikv-encrypted/keys/2.key"];
 const MAX_KEY_FILE_BYTES: u64 = 4096;
@@ -49,7 +49,7 @@ struct KeyCopies {
 }
 
 /// The name of a stored file without the folder of encrypted files.
-pub fn plain_name(stored: &str) -> &str {
+pub(crate) fn plain_name(stored: &str) -> &str {
     match stored.split_once('/') {
         Some((ENCRYPTED, name)) => name,
         _ => stored,
@@ -120,7 +120,7 @@ async fn opens_a_manifest(storage: &BackupStorage, key: &BackupKey) -> Result<bo
     Ok(false)
 }
 
-pub fn password_needed(reason: &str) -> Failure {
+pub(crate) fn password_needed(reason: &str) -> Failure {
     Failure::new(Exit::Denied, format!("{reason}, but no password was given"))
         .fix(format!("add --password-file FILE, or set {FILE_VARIABLE}"))
 }
@@ -199,7 +199,7 @@ impl UnlockedKey {
     }
 
     /// Until both copies are written, each password opens one of them.
-    pub async fn change_password(
+    pub(crate) async fn change_password(
         self,
         storage: &BackupStorage,
         password: Secret,
@@ -226,7 +226,7 @@ impl UnlockedKey {
         Err(key_changed(storage))
     }
 
-    pub fn warn_about_copies(&self, output: Output) {
+    pub(crate) fn warn_about_copies(&self, output: Output) {
         let warn = |failure: &Failure, fix: &str| {
             let what = format!("only one copy of the key is usable: {}", failure.what);
             output.hint(&what, fix);

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use http::Method;
-use minikv_admin::http::drives::DriveListResponse;
+use minikv_admin::drives::DriveListResponse;
 use minikv_base::env::disk::{Disk, RealDisk};
 
 use super::destination::parent;
@@ -38,7 +38,7 @@ fn is_of_a_store(dir: &Path) -> bool {
 }
 
 /// The drive or data directory that contains this directory.
-pub fn enclosing_store(dir: &Path) -> Option<PathBuf> {
+pub(crate) fn enclosing_store(dir: &Path) -> Option<PathBuf> {
     let found = existing_part(dir)?;
     found
         .ancestors()
@@ -58,7 +58,7 @@ pub fn unmounted(dir: &Path) -> Option<String> {
 }
 
 /// The drive or data directory that would be lost together with this directory.
-pub async fn shared_disk(dir: &Path, server: &ServerConnection) -> Option<PathBuf> {
+pub(crate) async fn shared_disk(dir: &Path, server: &ServerConnection) -> Option<PathBuf> {
     let found = existing_part(dir)?;
     // The system disk is the usual place for a backup that is then copied elsewhere.
     if device(&found) == device("/") {
@@ -77,7 +77,6 @@ pub async fn shared_disk(dir: &Path, server: &ServerConnection) -> Option<PathBu
         .ok()?
         .for_transfers()
         .ok()?;
-    // An older server has no such route.
     let listed = client.send_json::<DriveListResponse>(call.once()).await;
     let drives = listed.into_iter().flat_map(|listed| listed.list.drives);
     // Examining a failed drive could block.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::io::{Read, Write};
 
 use bytes::Bytes;
-use minikv_admin::http::backup_record::CLOCK_TOLERANCE_MS;
-use minikv_admin::http::backups::BackedUpStore;
+use minikv_admin::backup_record::CLOCK_TOLERANCE_MS;
+use minikv_admin::backups::BackedUpStore;
 use minikv_base::env::{clock, random, task};
 use minikv_model::object::dates;
 use minikv_model::object::etag::hex;
@@ -22,9 +22,12 @@ const WHOLE_PAYLOADS: u32 = 1;
 /// The newest format. It stores pieces of shared payloads.
 const FORMAT: u32 = 2;
 /// Folders in the backup destination.
-pub const FINISHED: &str = "backups";
-pub const UNFINISHED: &str = "unfinished";
+pub(crate) const FINISHED: &str = "backups";
+pub(crate) const UNFINISHED: &str = "unfinished";
 pub const DATA: &str = "data";
+/// A folder with one file, `NEWEST_NAME`, which outlives the backup that it names.
+const NEWEST: &str = "newest";
+const NEWEST_NAME: &str = "newest/name.zst";
 const ENDING: &str = ".json.zst";
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -84,7 +87,7 @@ impl Manifest {
         self.format > WHOLE_PAYLOADS
     }
 
-    pub fn allow_pieces(&mut self) {
+    pub(crate) fn allow_pieces(&mut self) {
         self.format = FORMAT;
     }
 
@@ -106,7 +109,7 @@ impl Manifest {
 
     /// Fails unless the rows match the groups' digests. `sums` holds each page's group and row
     /// digest.
-    pub fn check_digests(&self, sums: &[(u32, u128)]) -> Result<(), Failure> {
+    pub(crate) fn check_digests(&self, sums: &[(u32, u128)]) -> Result<(), Failure> {
         for at in &self.store.groups {
             let of_group = sums.iter().filter(|(group, _)| *group == at.group);
             let sum = of_group.fold(0u128, |sum, (_, more)| sum.wrapping_add(*more));
@@ -126,9 +129,15 @@ impl Manifest {
     }
 
     /// Encodes on another thread, and returns the manifest.
-    pub async fn write(self, place: &BackupDestination, folder: &str) -> Result<Manifest, Failure> {
+    pub async fn write(
+        self,
+        destination: &BackupDestination,
+        folder: &str,
+    ) -> Result<Manifest, Failure> {
         let (bytes, manifest) = task::blocking(move || (self.encode(), self)).await;
-        place.write(&file(folder, &manifest.name), bytes?).await?;
+        destination
+            .write(&file(folder, &manifest.name), bytes?)
+            .await?;
         Ok(manifest)
     }
 
@@ -138,12 +147,12 @@ impl Manifest {
     }
 
     pub async fn read(
-        place: &BackupDestination,
+        destination: &BackupDestination,
         folder: &str,
         name: &str,
     ) -> Result<Manifest, Failure> {
         let file = file(folder, name);
-        Manifest::parse(&file, &place.read(&file, None).await?)
+        Manifest::parse(&file, &destination.read(&file, None).await?)
     }
 
     pub fn parse(file: &str, bytes: &[u8]) -> Result<Manifest, Failure> {
@@ -177,7 +186,7 @@ impl Manifest {
 }
 
 /// Fails for a store whose rows may refer to kinds of data that this build would overlook.
-pub fn check_version(store: &BackedUpStore) -> Result<(), Failure> {
+pub(crate) fn check_version(store: &BackedUpStore) -> Result<(), Failure> {
     let (version, newest) = (store.cluster_version, ClusterVersion::NEWEST.0);
     if version <= newest {
         return Ok(());
@@ -198,7 +207,7 @@ pub fn name_of(file: &str) -> Option<&str> {
 }
 
 /// The time in a backup's name, by the clock of the machine that took it.
-pub fn time_ms_of(name: &str) -> Option<u64> {
+pub(crate) fn time_ms_of(name: &str) -> Option<u64> {
     Some(dates::parse_amz_date(name.split('-').next()?)? * 1000)
 }
 
@@ -207,29 +216,52 @@ pub fn is_in_future(name: &str, now_ms: u64) -> bool {
 }
 
 /// The name of the backup that wrote this page or pack.
-pub fn writer_of(file: &str) -> Option<&str> {
+pub(crate) fn writer_of(file: &str) -> Option<&str> {
     file.split('/').nth(1).filter(|_| is_data(file))
 }
 
 /// The sorted names of the backups in `folder`. Only `BackupCatalog` knows which is the newest.
 pub async fn names(
-    place: &BackupDestination,
+    destination: &BackupDestination,
     folder: &'static str,
 ) -> Result<Vec<String>, Failure> {
-    let files = place.list(folder).await?.into_keys();
+    let files = destination.list(folder).await?.into_keys();
     let name = |file: String| name_of(&file).map(str::to_owned);
     Ok(files.filter_map(name).collect())
 }
 
 /// Like `names`, but fails if there is no finished backup.
-pub async fn finished(place: &BackupDestination) -> Result<Vec<String>, Failure> {
-    let names = names(place, FINISHED).await?;
+pub async fn finished(destination: &BackupDestination) -> Result<Vec<String>, Failure> {
+    let names = names(destination, FINISHED).await?;
     if names.is_empty() {
-        let what = format!("{place} has no finished backup");
+        let what = format!("{destination} has no finished backup");
         let fix = "specify the destination that `minikv backup` wrote to";
         return Err(Failure::new(Exit::NotFound, what).fix(fix));
     }
     Ok(names)
+}
+
+/// Records which backup finished last. Its manifest must exist.
+pub(crate) async fn set_newest(destination: &BackupDestination, name: &str) -> Result<(), Failure> {
+    // In a versioned bucket, this keeps old versions from accumulating.
+    if destination.list(NEWEST).await?.contains_key(NEWEST_NAME) {
+        destination.delete(NEWEST_NAME).await?;
+    }
+    let bytes = compress(name.as_bytes())?;
+    destination.write(NEWEST_NAME, bytes).await.map(drop)
+}
+
+/// `None` if only releases up to 0.6 have written to the destination.
+pub async fn newest(destination: &BackupDestination) -> Result<Option<String>, Failure> {
+    if !destination.list(NEWEST).await?.contains_key(NEWEST_NAME) {
+        return Ok(None);
+    }
+    let name = decompress(
+        NEWEST_NAME,
+        &destination.read(NEWEST_NAME, None).await?,
+        100,
+    )?;
+    Ok(Some(String::from_utf8_lossy(&name).into_owned()))
 }
 
 /// Whether this is the name of a backup data file. Other files are never read or deleted.

@@ -56,11 +56,11 @@ use self::catalog::{BackupCatalog, ListedBackup};
 use self::destination::{BackupDestination, BackupStorage};
 use self::job::BackupJob;
 use self::password::BackupPassword;
-use super::access_key::seconds;
 use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::output::Output;
-use super::rate_limits::transfer_limit;
+use crate::access::access_key::seconds;
+use crate::buckets::rate_limits::transfer_limit;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -76,7 +76,7 @@ Examples:
   minikv backup /mnt/backup --verify")]
 pub struct BackupArgs {
     /// Backup destination: a directory, or s3://BUCKET/PREFIX in another store
-    place: String,
+    destination: String,
     /// After the backup, keep only this many backups of this store and delete the older ones
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["list", "verify"])]
     keep: Option<NonZeroUsize>,
@@ -127,42 +127,46 @@ pub fn runtime() -> tokio::runtime::Builder {
 }
 
 pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
-    let find = || BackupDestination::find(&args.place, &args.bucket, &Environment::of_process());
+    let find =
+        || BackupDestination::find(&args.destination, &args.bucket, &Environment::of_process());
     if args.forget {
         // The URL that `doctor` shows needs no credentials, which may be gone.
-        let is_url = matches!(args.place.split_once("://"), Some(("http" | "https", _)));
+        let is_url = matches!(
+            args.destination.split_once("://"),
+            Some(("http" | "https", _))
+        );
         let label = if is_url {
-            args.place.clone()
+            args.destination.clone()
         } else {
             find()?.label()
         };
         return history::forget(&args.target.connection()?, label, output).await;
     }
-    let place = find()?;
-    if let BackupStorage::Dir(dir) = place.storage() {
-        crate::drive_list::one_directory("the backup destination", dir)?;
+    let destination = find()?;
+    if let BackupStorage::Dir(dir) = destination.storage() {
+        crate::arguments::drive_list::one_directory("the backup destination", dir)?;
     }
     if let Some(file) = &args.new_password_file {
         let new = BackupPassword::from_file(file, &Environment::of_process())?;
-        Box::pin(place.change_password(&new)).await?;
-        let json = || serde_json::json!({ "password_changed": place.label() });
-        return output.answer(|| format!("changed the password of {place}"), json);
+        Box::pin(destination.change_password(&new)).await?;
+        let json = || serde_json::json!({ "password_changed": destination.label() });
+        return output.answer(|| format!("changed the password of {destination}"), json);
     }
     if args.list {
-        return list(&place, output).await;
+        return list(&destination, output).await;
     }
-    let mut job = BackupJob::new(&args, &place, output);
+    let mut job = BackupJob::new(&args, &destination, output);
     job.limit_bandwidth(transfer_limit(
         args.bandwidth.as_ref(),
         &Environment::of_process(),
     )?);
     if args.verify {
         let backup = job.backup_to_verify().await?;
-        place.warn_about_key_copies(output).await?;
+        destination.warn_about_key_copies(output).await?;
         job.verify(&backup).await?;
         let (name, size) = (&backup.name, BinaryBytes(backup.bytes()));
         let text = || format!("backup {name} is intact: {size} of data were read and checked");
-        return output.answer(text, || place.with_encryption(backup.json()));
+        return output.answer(text, || destination.with_encryption(backup.json()));
     }
     match args.every.map(Duration::from_secs) {
         Some(every) => schedule::run(job, every, args.once, output).await,
@@ -170,9 +174,9 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-async fn list(place: &BackupDestination, output: Output) -> Result<(), Failure> {
+async fn list(destination: &BackupDestination, output: Output) -> Result<(), Failure> {
     let (mut lines, mut json) = (Vec::new(), Vec::new());
-    let catalog = BackupCatalog::read(place, manifest::finished(place).await?).await?;
+    let catalog = BackupCatalog::read(destination, manifest::finished(destination).await?).await?;
     for ListedBackup { name, outline } in catalog.backups {
         match outline {
             Ok(backup) => {
@@ -182,7 +186,7 @@ async fn list(place: &BackupDestination, output: Output) -> Result<(), Failure> 
                     "{name}  {:>11}  store {store}{note}",
                     size.to_string()
                 ));
-                json.push(place.with_encryption(backup.json));
+                json.push(destination.with_encryption(backup.json));
             }
             Err(failure) if destination::is_damage(&failure) => output.warn(&failure),
             Err(failure) => return Err(failure),

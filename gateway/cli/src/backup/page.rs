@@ -33,9 +33,9 @@ pub fn digest(rows: &[Row]) -> u128 {
     hashes.fold(0, u128::wrapping_add)
 }
 
-pub async fn read(place: &BackupDestination, named: &PageFile) -> Result<Page, Failure> {
+pub async fn read(destination: &BackupDestination, named: &PageFile) -> Result<Page, Failure> {
     let file = &named.file;
-    let bytes = place.read(file, None).await?;
+    let bytes = destination.read(file, None).await?;
     if sha256(&bytes) != named.sha256 {
         return Err(damaged(file, "does not match its checksum"));
     }
@@ -54,11 +54,11 @@ pub fn decode(bytes: Bytes) -> Option<Page> {
 }
 
 pub fn read_all<'a, C: Future>(
-    place: &'a BackupDestination,
+    destination: &'a BackupDestination,
     pages: &'a [PageFile],
     consume: impl FnOnce(Outputs<(&'a PageFile, Result<Page, Failure>)>) -> C,
 ) -> impl Future<Output = C::Output> {
-    let pages = stream::iter(pages).map(async |named| (named, read(place, named).await));
+    let pages = stream::iter(pages).map(async |named| (named, read(destination, named).await));
     read_ahead(pages, READ_AHEAD, consume)
 }
 
@@ -79,7 +79,7 @@ impl Unpacked {
 }
 
 pub fn items<C: Future>(
-    place: &BackupDestination,
+    destination: &BackupDestination,
     page: &Page,
     consume: impl FnOnce(Outputs<Result<Unpacked, Failure>>) -> C,
 ) -> impl Future<Output = C::Output> {
@@ -89,12 +89,12 @@ pub fn items<C: Future>(
     }
     let packs = page.packs.iter().zip(by_pack);
     let packs = stream::iter(packs.filter(|(_, items)| !items.is_empty()));
-    let packs = packs.map(|(pack, items)| unpack(place, &pack.file, items));
+    let packs = packs.map(|(pack, items)| unpack(destination, &pack.file, items));
     read_ahead(packs, READ_AHEAD, consume)
 }
 
 async fn unpack(
-    place: &BackupDestination,
+    destination: &BackupDestination,
     file: &str,
     items: Vec<&Packed>,
 ) -> Result<Unpacked, Failure> {
@@ -105,7 +105,7 @@ async fn unpack(
         file: file.to_owned(),
         ..Unpacked::default()
     };
-    let bytes = match place.read_parts(file, Some(start.into()..end)).await {
+    let bytes = match destination.read_parts(file, Some(start.into()..end)).await {
         Err(failure) if is_damage(&failure) => {
             unpacked.damage = Some(failure);
             return Ok(unpacked);
@@ -121,7 +121,7 @@ async fn unpack(
         }
     }
     if bytes.whole().is_none() {
-        unpacked.damage = Some(not_authentic(&place.stored_name(file)));
+        unpacked.damage = Some(not_authentic(&destination.stored_name(file)));
     }
     Ok(unpacked)
 }

@@ -9,7 +9,7 @@ use minikv_model::object::text::Syntax;
 
 use crate::exit::{Exit, Failure};
 
-pub const FILE_VARIABLE: &str = "MINIKV_BACKUP_PASSWORD_FILE";
+pub(crate) const FILE_VARIABLE: &str = "MINIKV_BACKUP_PASSWORD_FILE";
 const VARIABLE: &str = "MINIKV_BACKUP_PASSWORD";
 
 pub enum BackupPassword {

@@ -9,7 +9,7 @@
 //!
 //! Elsewhere: examining paths and disks (`location`), checking the password (`key_files`).
 
-use minikv_admin::http::backup_record::RecordedBackup;
+use minikv_admin::backup_record::RecordedBackup;
 use minikv_server::location::require_safe_for_new;
 
 use super::destination::{BackupDestination, BackupStorage, parent};
@@ -20,37 +20,40 @@ use crate::connection::ServerConnection;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 
-pub fn check_location(place: &BackupDestination, server: &ServerConnection) -> Result<(), Failure> {
+pub fn check_location(
+    destination: &BackupDestination,
+    server: &ServerConnection,
+) -> Result<(), Failure> {
     let refuse =
         |what| Err(Failure::new(Exit::Usage, what).fix("choose a different disk or store"));
-    if place.is_in(server) {
-        return refuse(format!("{place} is inside the store being backed up"));
+    if destination.is_in(server) {
+        return refuse(format!("{destination} is inside the store being backed up"));
     }
-    let BackupStorage::Dir(dir) = place.storage() else {
+    let BackupStorage::Dir(dir) = destination.storage() else {
         return Ok(());
     };
     if let Some(store) = location::enclosing_store(dir) {
         return refuse(format!(
-            "{place} is inside the drive or data directory {}, and would be lost with it",
+            "{destination} is inside the drive or data directory {}, and would be lost with it",
             store.display()
         ));
     }
     require_safe_for_new(dir)
-        .map_err(|cause| Failure::io(format!("cannot back up to {place}"), &cause))
+        .map_err(|cause| Failure::io(format!("cannot back up to {destination}"), &cause))
 }
 
 /// Returns whether the destination has no backups yet. `last` is its last recorded backup, and
 /// `has_record` whether the server records backups at all.
 pub async fn check_contents(
     args: &BackupArgs,
-    place: &BackupDestination,
+    destination: &BackupDestination,
     last: Option<&RecordedBackup>,
     has_record: bool,
     output: Output,
 ) -> Result<bool, Failure> {
-    let names = manifest::names(place, FINISHED).await?;
+    let names = manifest::names(destination, FINISHED).await?;
     let is_new = names.is_empty();
-    let unmounted = match place.storage() {
+    let unmounted = match destination.storage() {
         BackupStorage::Dir(dir) => location::unmounted(dir),
         BackupStorage::Bucket(_) => None,
     };
@@ -59,27 +62,32 @@ pub async fn check_contents(
         // A backup may have been left under the mount point earlier.
         if let Some(evidence) = is_empty.or(unmounted.clone()) {
             let what = format!(
-                "the destination {place} has vanished: backup {} is missing, and {evidence}",
+                "the destination {destination} has vanished: backup {} is missing, and {evidence}",
                 last.name
             );
             return Err(Failure::new(Exit::NotFound, what).fix(format!(
-                "check the path, and that its disk is mounted\nto start over there, as on a new disk, run `minikv backup {place} --forget`, and then this command again"
+                "check the path, and that its disk is mounted\nto start over there, as on a new disk, run `minikv backup {destination} --forget`, and then this command again"
             )));
         }
-        if last.encrypted == Some(true) && !place.is_encrypted() && !args.allow_unencrypted {
-            let what = format!("{place} was encrypted, but now holds unencrypted backups");
+        if last.encrypted == Some(true) && !destination.is_encrypted() && !args.allow_unencrypted {
+            let what = format!("{destination} was encrypted, but now holds unencrypted backups");
             return Err(Failure::new(Exit::Precondition, what)
                 .fix("check that the right disk is mounted, and find out who can write there"));
         }
         output.hint(
-            &format!("{place} lacks the last backup to this path, {}", last.name),
+            &format!(
+                "{destination} lacks the last backup to this path, {}",
+                last.name
+            ),
             "unless you rotate disks, check that the right one is mounted",
         );
     }
-    match place.storage() {
-        BackupStorage::Bucket(_) if is_new && !place.is_encrypted() && !args.allow_unencrypted => {
+    match destination.storage() {
+        BackupStorage::Bucket(_)
+            if is_new && !destination.is_encrypted() && !args.allow_unencrypted =>
+        {
             let what = format!(
-                "{place} is a new destination, and no password was given; anyone who can read the bucket would get the store's data and root key"
+                "{destination} is a new destination, and no password was given; anyone who can read the bucket would get the store's data and root key"
             );
             return Err(Failure::new(Exit::Usage, what).fix(format!(
                 "add --password-file FILE, or set {FILE_VARIABLE}\nif the bucket is as well protected as the store itself, add --allow-unencrypted"
@@ -97,7 +105,7 @@ pub async fn check_contents(
             }
             if let Some(doubt) = unmounted {
                 output.hint(
-                    &format!("{place} may not be the intended destination: {doubt}"),
+                    &format!("{destination} may not be the intended destination: {doubt}"),
                     "if its disk is not mounted, remove this backup, run the command with --forget, mount the disk and back up again",
                 );
             }
@@ -107,16 +115,16 @@ pub async fn check_contents(
     Ok(is_new)
 }
 
-pub async fn warn_about_shared_disk(
-    place: &BackupDestination,
+pub(crate) async fn warn_about_shared_disk(
+    destination: &BackupDestination,
     server: &ServerConnection,
     output: Output,
 ) {
-    if let BackupStorage::Dir(dir) = place.storage()
+    if let BackupStorage::Dir(dir) = destination.storage()
         && let Some(own) = location::shared_disk(dir, server).await
     {
         let what = format!(
-            "{place} is on the same drive as the store's data in {}, and would be lost with it",
+            "{destination} is on the same drive as the store's data in {}, and would be lost with it",
             own.display()
         );
         output.hint(&what, "back up to a different disk or store");

@@ -18,7 +18,7 @@
 use std::num::NonZeroUsize;
 
 use futures::{StreamExt, stream};
-use minikv_admin::http::backups::BackedUpStore;
+use minikv_admin::backups::BackedUpStore;
 use minikv_base::env::clock;
 use minikv_base::env::task::read_ahead_unordered;
 use minikv_model::object::encryption::stored_ring::StoredRing;
@@ -43,7 +43,7 @@ fn first_kept(complete: &[bool], keep: NonZeroUsize) -> usize {
 
 /// Returns the names of the deleted backups. Without `keep` nothing is deleted.
 pub async fn run(
-    place: &BackupDestination,
+    destination: &BackupDestination,
     newest: &Manifest,
     keep: Option<NonZeroUsize>,
     output: Output,
@@ -51,7 +51,7 @@ pub async fn run(
     let Some(keep) = keep else {
         return Ok(Vec::new());
     };
-    let mut unused = place.list(DATA).await?;
+    let mut unused = destination.list(DATA).await?;
     // A host with a wrong clock may have taken this backup for dead, and deleted its files.
     for (file, len) in newest.files() {
         if unused.get(file) != Some(&len) {
@@ -60,7 +60,8 @@ pub async fn run(
         }
     }
     let (mut old, mut stores, mut complete) = (Vec::new(), Vec::new(), Vec::new());
-    let catalog = BackupCatalog::read(place, manifest::names(place, FINISHED).await?).await?;
+    let catalog =
+        BackupCatalog::read(destination, manifest::names(destination, FINISHED).await?).await?;
     for ListedBackup { name, outline } in catalog.backups {
         let backup = outline.map_err(blocks_pruning)?;
         let is_older = name < newest.name || newest.follows.iter().any(|all| all.contains(&name));
@@ -80,34 +81,36 @@ pub async fn run(
         let file = manifest::file(FINISHED, &name);
         if let Some(reason) = reason_to_keep(&stores, at) {
             let what = format!("backup {name} was kept, because {reason}");
-            let file = place.stored_name(&file);
+            let file = destination.stored_name(&file);
             output.hint(
                 &what,
-                &format!("delete {file} in {place} once you no longer need it"),
+                &format!("delete {file} in {destination} once you no longer need it"),
             );
         } else if at < expired {
-            place.delete(&file).await?;
+            destination.delete(&file).await?;
             pruned.push(name);
         }
     }
-    for name in manifest::names(place, UNFINISHED).await? {
-        let alive_ms = match Manifest::read(place, UNFINISHED, &name).await {
+    for name in manifest::names(destination, UNFINISHED).await? {
+        let alive_ms = match Manifest::read(destination, UNFINISHED, &name).await {
             // It may be unreadable only to this user, so it counts as running for as long as a
             // backup without a heartbeat does.
             Err(failure) if is_damage(&failure) => manifest::time_ms_of(&name).unwrap_or(0),
             read => read?.alive_ms,
         };
         if clock::wall_ms().abs_diff(alive_ms) > DEAD_AFTER_MS {
-            place.delete(&manifest::file(UNFINISHED, &name)).await?;
+            destination
+                .delete(&manifest::file(UNFINISHED, &name))
+                .await?;
         }
     }
-    if let Some(other) = manifest::names(place, UNFINISHED).await?.pop() {
+    if let Some(other) = manifest::names(destination, UNFINISHED).await?.pop() {
         let what = format!("backup {other} may still be running, so no space was freed");
         output.hint(&what, "a later backup with --keep will free it");
         return Ok(pruned);
     }
     let mut hidden = Vec::new();
-    if let Some((bucket, last)) = place.plain_bucket().zip(pruned.last()) {
+    if let Some((bucket, last)) = destination.plain_bucket().zip(pruned.last()) {
         let last = last.min(&first_kept_name);
         match Box::pin(expired_hidden_files(bucket, newest, last)).await {
             Ok(files) => hidden = files,
@@ -118,8 +121,8 @@ pub async fn run(
         }
     }
     unused.extend(hidden.iter().map(|file| (file.clone(), 0)));
-    for name in manifest::names(place, FINISHED).await? {
-        let backup = Manifest::read(place, FINISHED, &name).await;
+    for name in manifest::names(destination, FINISHED).await? {
+        let backup = Manifest::read(destination, FINISHED, &name).await;
         for (file, _) in backup.map_err(blocks_pruning)?.files() {
             unused.remove(file);
         }
@@ -129,7 +132,7 @@ pub async fn run(
         unused.remove(file);
     }
     let unused = stream::iter(unused.keys().filter(|file| is_data(file)));
-    let deletions = unused.map(|file| place.delete(file));
+    let deletions = unused.map(|file| destination.delete(file));
 
     let mut result = Ok(());
     read_ahead_unordered(deletions, PARALLEL, async |mut deletions| {
@@ -147,7 +150,7 @@ pub async fn run(
     result?;
     // These go last, because they make the next run look for the remaining files.
     for file in hidden.iter().filter(|file| !is_data(file)) {
-        place.delete(file).await?;
+        destination.delete(file).await?;
     }
     Ok(pruned)
 }
@@ -217,7 +220,7 @@ fn blocks_pruning(failure: Failure) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use minikv_admin::http::backups::BackedUpGroup;
+    use minikv_admin::backups::BackedUpGroup;
 
     use super::*;
 

@@ -51,7 +51,7 @@ const READ_BYTES: u64 = 2 << 20;
 type SpaceId = (u16, Option<u32>);
 
 pub struct BackupReader {
-    place: BackupDestination,
+    destination: BackupDestination,
     manifest: Manifest,
     /// The pages of each space, as indexes into the manifest.
     spaces: BTreeMap<SpaceId, Vec<usize>>,
@@ -88,13 +88,13 @@ fn invalid(cause: impl Display) -> Failure {
 
 impl BackupReader {
     pub async fn open(
-        place: &str,
+        destination: &str,
         args: &BackupBucketArgs,
         name: Option<&str>,
         output: Output,
     ) -> Result<BackupReader, Failure> {
-        let place = BackupDestination::find(place, args, &Environment::of_process())?;
-        let manifest = choice::for_restore(&place, name, false, output).await?;
+        let destination = BackupDestination::find(destination, args, &Environment::of_process())?;
+        let manifest = choice::for_restore(&destination, name, false, output).await?;
         check_version(&manifest.store)?;
         let mut spaces: BTreeMap<SpaceId, Vec<usize>> = BTreeMap::new();
         for (index, page) in manifest.pages.iter().enumerate() {
@@ -102,7 +102,7 @@ impl BackupReader {
             spaces.entry((page.space, group)).or_default().push(index);
         }
         Ok(BackupReader {
-            place,
+            destination,
             manifest,
             spaces,
             pages: RefCell::default(),
@@ -133,7 +133,7 @@ impl BackupReader {
             let what = format!("backup {} has no bucket {name}", self.name());
             let fix = format!(
                 "choose another backup with --name NAME; to list them: minikv backup {} --list",
-                self.place
+                self.destination
             );
             Failure::new(Exit::NotFound, what).fix(fix)
         })
@@ -389,7 +389,7 @@ impl BackupReader {
         let page = match cached {
             Some((_, page)) => page,
             None => {
-                let mut page = page::read(&self.place, &self.manifest.pages[index]).await?;
+                let mut page = page::read(&self.destination, &self.manifest.pages[index]).await?;
                 page.items.sort_by(|one, other| one.name.cmp(&other.name));
                 Rc::new(page)
             }
@@ -459,15 +459,15 @@ impl StoredData<'_> {
             count += 1;
             len += next.len;
         }
-        let place = &self.reader.place;
+        let destination = &self.reader.destination;
         let mismatch = || {
             damaged(
-                &place.stored_name(&first.file),
+                &destination.stored_name(&first.file),
                 "does not match its checksums",
             )
         };
         // An encrypted range is read with the block after it, whose damage does not matter here.
-        let read = place
+        let read = destination
             .read_parts(&first.file, Some(first.offset..first.offset + len))
             .await?;
         let bytes = read.part(0..len as usize).ok_or_else(mismatch)?;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args};
 use futures::{StreamExt, TryStreamExt};
 use indicatif::BinaryBytes;
-use minikv_admin::http::backups::BackedUpStore;
+use minikv_admin::backups::BackedUpStore;
 use minikv_base::env::clock;
 use minikv_config::Environment;
 use minikv_config::size::{ByteRate, parse_rate};
@@ -27,11 +27,13 @@ use super::bucket::BackupBucketArgs;
 use super::destination::BackupDestination;
 use super::manifest::Manifest;
 use super::{choice, page};
+use crate::arguments::drive_list;
+use crate::buckets::rate_limits;
 use crate::connection::{ConnectionArgs, ServerConnection};
 use crate::exit::{Exit, Failure, chain};
 use crate::interrupt::until_stopped;
 use crate::output::Output;
-use crate::{drive_list, rate_limits, standby};
+use crate::standby;
 
 const START_OVER: &str = "run the same command again to start over";
 const OR_ACCEPT: &str =
@@ -57,14 +59,14 @@ Examples:
   minikv restore --follow https://primary:9001 --data-dir /srv/minikv
   minikv restore --promote --data-dir /srv/minikv")]
 #[command(
-    group = ArgGroup::new("action").args(["place", "follow", "promote", "forget"]).required(true),
+    group = ArgGroup::new("action").args(["destination", "follow", "promote", "forget"]).required(true),
     group = ArgGroup::new("standby").args(["follow", "promote", "forget"]).conflicts_with_all(["drives", "BackupBucketArgs"]),
     mut_arg("data_dir", |flag| flag.help("Data directory to create, update or promote [env: MINIKV_DATA_DIR]").help_heading(None)),
 )]
 pub struct RestoreArgs {
     /// Location of the backups: a directory, or s3://BUCKET/PREFIX
     #[arg(conflicts_with_all = ["endpoint", "http_endpoint", "access_key", "secret_key", "ca_cert", "profile"])]
-    place: Option<String>,
+    destination: Option<String>,
     /// Name or name prefix of the backup; defaults to the latest. With --follow, the standby's name; defaults to the host name
     #[arg(long, value_name = "NAME", conflicts_with_all = ["promote", "forget"])]
     name: Option<String>,
@@ -78,19 +80,19 @@ pub struct RestoreArgs {
     #[arg(long, help_heading = "Standby", value_name = "URL", conflicts_with_all = ["endpoint", "http_endpoint", "profile"])]
     follow: Option<String>,
     /// With --follow, exit after one update
-    #[arg(long, help_heading = "Standby", conflicts_with_all = ["place", "promote", "forget"])]
+    #[arg(long, help_heading = "Standby", conflicts_with_all = ["destination", "promote", "forget"])]
     once: bool,
     /// With --follow, the maximum download rate, such as 2MB/s; 0 removes the limit [env: MINIKV_BANDWIDTH]
-    #[arg(long, help_heading = "Standby", value_name = "RATE", value_parser = parse_rate, conflicts_with_all = ["place", "promote", "forget"])]
+    #[arg(long, help_heading = "Standby", value_name = "RATE", value_parser = parse_rate, conflicts_with_all = ["destination", "promote", "forget"])]
     bandwidth: Option<ByteRate>,
     /// Turn the standby into a store; fails while the primary responds at its last address, or at --http-endpoint
     #[arg(long, help_heading = "Standby", conflicts_with_all = ["endpoint", "profile"])]
     promote: bool,
     /// With --promote, confirm without a prompt that the primary will stay off
-    #[arg(long, help_heading = "Standby", conflicts_with_all = ["place", "follow", "forget"])]
+    #[arg(long, help_heading = "Standby", conflicts_with_all = ["destination", "follow", "forget"])]
     yes: bool,
     /// For the Helm chart: if the promotion fails, wait for a signal instead of exiting
-    #[arg(long, hide = true, conflicts_with_all = ["place", "follow", "forget"])]
+    #[arg(long, hide = true, conflicts_with_all = ["destination", "follow", "forget"])]
     wait_on_failure: bool,
     /// On the primary: stop monitoring a retired standby
     #[arg(long, help_heading = "Standby", value_name = "NAME")]
@@ -128,9 +130,9 @@ impl From<RestoreError> for Failure {
 pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     let target = &args.target;
     let dir = sources::data_dir(target.data_dir.as_deref(), &Environment::of_process())?;
-    if let Some(place) = &args.place {
+    if let Some(destination) = &args.destination {
         standby::local::refuse(&dir)?;
-        from_backup(&args, place, dir, output).await
+        from_backup(&args, destination, dir, output).await
     } else if let Some(address) = &args.follow {
         let primary = ServerConnection::primary(address, target)?;
         let limit =
@@ -150,13 +152,13 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
 
 async fn from_backup(
     args: &RestoreArgs,
-    place: &str,
+    destination: &str,
     dir: PathBuf,
     output: Output,
 ) -> Result<(), Failure> {
     let environment = Environment::of_process();
-    let place = BackupDestination::find(place, &args.bucket, &environment)?;
-    let chosen = choice::for_restore(&place, args.name.as_deref(), args.accept_loss, output);
+    let destination = BackupDestination::find(destination, &args.bucket, &environment)?;
+    let chosen = choice::for_restore(&destination, args.name.as_deref(), args.accept_loss, output);
     let backup = chosen.await.map_err(choice::suggest_earlier)?;
     let name = &backup.name;
     if backup.lost() > 0 && !args.accept_loss {
@@ -176,7 +178,7 @@ async fn from_backup(
     }
     let data_dir = DataDir::of_stopped_node(&dir, Access::Create).await?;
     let source = RestoreSource {
-        place: &place,
+        destination: &destination,
         backup: &backup,
         accept_loss: args.accept_loss,
         output,
@@ -204,13 +206,13 @@ async fn from_backup(
             "\nsome objects cannot be read; run `minikv verify` after the start to list them",
         );
     }
-    let mut json = place.with_encryption(backup.json());
+    let mut json = destination.with_encryption(backup.json());
     json["whole"] = is_whole.into();
     output.answer(|| text, || json)
 }
 
 struct RestoreSource<'a> {
-    place: &'a BackupDestination,
+    destination: &'a BackupDestination,
     backup: &'a Manifest,
     accept_loss: bool,
     output: Output,
@@ -324,12 +326,16 @@ fn write_keyring(backup: &Manifest, dir: &DataDir) -> Result<(), Failure> {
 
 /// A restore onto drives reads the pages twice, because it needs all rows before any data.
 async fn add_rows(restore: &mut Restore, source: &RestoreSource<'_>) -> Result<(), Failure> {
-    page::read_all(source.place, &source.backup.pages, async |mut pages| {
-        while let Some((named, page)) = pages.next().await {
-            restore.add_rows(named.group, page?.rows).await?;
-        }
-        Ok(())
-    })
+    page::read_all(
+        source.destination,
+        &source.backup.pages,
+        async |mut pages| {
+            while let Some((named, page)) = pages.next().await {
+                restore.add_rows(named.group, page?.rows).await?;
+            }
+            Ok(())
+        },
+    )
     .await
 }
 
@@ -337,14 +343,18 @@ async fn add_rows(restore: &mut Restore, source: &RestoreSource<'_>) -> Result<(
 async fn distinct_bytes(source: &RestoreSource<'_>) -> Result<u64, Failure> {
     let mut bytes = DistinctBytes::default();
 
-    page::read_all(source.place, &source.backup.pages, async |mut pages| {
-        while let Some((named, page)) = pages.next().await {
-            for item in page?.items {
-                bytes.add(named.space, &item.name, item.len.into());
+    page::read_all(
+        source.destination,
+        &source.backup.pages,
+        async |mut pages| {
+            while let Some((named, page)) = pages.next().await {
+                for item in page?.items {
+                    bytes.add(named.space, &item.name, item.len.into());
+                }
             }
-        }
-        Ok(bytes.sum())
-    })
+            Ok(bytes.sum())
+        },
+    )
     .await
 }
 
@@ -373,7 +383,7 @@ impl Target<'_> {
 /// Returns whether all packs were intact.
 async fn fill(mut target: Target<'_>, source: &RestoreSource<'_>) -> Result<bool, Failure> {
     let RestoreSource {
-        place,
+        destination,
         backup,
         accept_loss,
         output,
@@ -381,7 +391,7 @@ async fn fill(mut target: Target<'_>, source: &RestoreSource<'_>) -> Result<bool
     let bar = output.progress_bar(backup.bytes());
     let mut is_whole = true;
 
-    page::read_all(place, &backup.pages, async |mut pages| {
+    page::read_all(destination, &backup.pages, async |mut pages| {
         while let Some((named, page)) = pages.next().await {
             let mut page = page?;
             let rows = std::mem::take(&mut page.rows);
@@ -391,7 +401,7 @@ async fn fill(mut target: Target<'_>, source: &RestoreSource<'_>) -> Result<bool
             }
             target.skip_shared(&mut page)?;
 
-            page::items(place, &page, async |mut packs| {
+            page::items(destination, &page, async |mut packs| {
                 while let Some(unpacked) = packs.try_next().await? {
                     bar.inc(unpacked.bytes());
                     if let Some(damage) = unpacked.damage {

@@ -23,10 +23,10 @@ use super::destination::{Files, damaged};
 use super::manifest::{Manifest, PageFile};
 use crate::exit::Failure;
 
-pub const MIN_PACK_BYTES: u64 = 1 << 20;
+pub(crate) const MIN_PACK_BYTES: u64 = 1 << 20;
 pub const MAX_PACK_BYTES: u64 = 16 << 20;
 /// Reading or writing a pack should take no longer, because an interruption loses it.
-pub const PACK_TIME: Duration = Duration::from_secs(10);
+pub(crate) const PACK_TIME: Duration = Duration::from_secs(10);
 /// About what a file takes in a compressed manifest.
 const BYTES_PER_FILE: usize = 64;
 /// Recording progress adds at most this fraction to the bytes written.
@@ -121,7 +121,7 @@ impl ResumeState {
     }
 
     /// Whether the unfinished run has progress that this one may use.
-    pub fn can_inherit(&self, run: &Manifest) -> bool {
+    pub(crate) fn can_inherit(&self, run: &Manifest) -> bool {
         let count = run.pages.len() + run.resume.pages.len() + run.resume.packs.len();
         count > 0 && (run.resume.full || !self.full)
     }
@@ -139,12 +139,12 @@ impl ResumeState {
         }
     }
 
-    pub fn finish_page(&mut self, page: &PageFile) {
+    pub(crate) fn finish_page(&mut self, page: &PageFile) {
         self.packs
             .retain(|index| page.packs.iter().all(|(file, _)| *file != index.file));
     }
 
-    pub fn finish_space(&mut self, group: u32, space: u16) {
+    pub(crate) fn finish_space(&mut self, group: u32, space: u16) {
         self.pages
             .retain(|page| (page.group, page.space) != (group, space));
         self.packs
@@ -153,20 +153,20 @@ impl ResumeState {
 }
 
 /// How many bytes the destination takes in `PACK_TIME`, judging by one write.
-pub fn writable_in_time(len: u64, took: Duration) -> u64 {
+pub(crate) fn writable_in_time(len: u64, took: Duration) -> u64 {
     (len as f64 * PACK_TIME.as_secs_f64() / took.as_secs_f64().max(0.001)) as u64
 }
 
 /// The size at which a pack is written. Packs start small, so that those in progress together hold
 /// no more than the run has already written.
-pub fn pack_target(written: u64, parallel: usize, writable_in_time: u64) -> u64 {
+pub(crate) fn pack_target(written: u64, parallel: usize, writable_in_time: u64) -> u64 {
     (written / parallel as u64)
         .min(writable_in_time)
         .clamp(MIN_PACK_BYTES, MAX_PACK_BYTES)
 }
 
 /// About how long this unfinished manifest's file is.
-pub fn estimated_len(run: &Manifest) -> u64 {
+pub(crate) fn estimated_len(run: &Manifest) -> u64 {
     let pages = run.pages.iter().chain(&run.resume.pages);
     let files: usize = pages.map(|page| 1 + page.packs.len()).sum();
     let indexes: usize = run.resume.packs.iter().map(|pack| pack.page.len()).sum();
@@ -174,13 +174,13 @@ pub fn estimated_len(run: &Manifest) -> u64 {
 }
 
 /// After how many more bytes an unfinished manifest of this length is worth writing again.
-pub fn save_interval(len: u64, pack_target: u64) -> u64 {
+pub(crate) fn save_interval(len: u64, pack_target: u64) -> u64 {
     (len * DATA_PER_MANIFEST_BYTE).max(pack_target / 2)
 }
 
 /// How long after a write it is written again anyway, to show that the backup is running. A slow
 /// write shortens the pause, so that the next one ends while the hold lasts.
-pub fn heartbeat_pause(len: u64, write_time: Duration) -> Duration {
+pub(crate) fn heartbeat_pause(len: u64, write_time: Duration) -> Duration {
     let seconds = (len * 60 / HEARTBEAT_BYTES_PER_MINUTE).min(MAX_HEARTBEAT_SECONDS);
     let seconds = seconds.saturating_sub(write_time.as_secs());
     Duration::from_secs(seconds.max(MIN_HEARTBEAT_SECONDS))
@@ -188,7 +188,7 @@ pub fn heartbeat_pause(len: u64, write_time: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use minikv_admin::http::backups::BackedUpStore;
+    use minikv_admin::backups::BackedUpStore;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures::future::Either;
-use minikv_admin::http::backup_record::BackupEvent;
+use minikv_admin::backup_record::BackupEvent;
 use minikv_base::env::task::race;
 use minikv_model::object::span;
 

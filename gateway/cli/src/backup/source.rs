@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
-use minikv_admin::http::backups::{BackedUpGroup, BackedUpStore, BackupBegun, ROUTE};
+use minikv_admin::backups::{BackedUpGroup, BackedUpStore, BackupBegun, ROUTE};
 use minikv_base::env::task;
-use minikv_node::backup::{PayloadPiece, RestoreError, check_groups};
+use minikv_node::backup::{RestoreError, check_groups};
 use minikv_proto::backup::{Answer, Item, Read};
 use minikv_service::tenancy::bandwidth::Bandwidth;
 use minikv_state::entry::crc64;
@@ -17,10 +17,8 @@ use super::manifest::check_version;
 use super::restore::groups_of;
 use crate::client::body::CallBody;
 use crate::client::{CliClient, ClientCall};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure, FailureKind};
 
-/// Part of a node's error once it has lost the snapshot. The status is 503, but no retry can succeed.
-const ENDED: &str = "does not hold this backup any more";
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 pub struct BackupSource {
@@ -125,39 +123,15 @@ impl BackupSource {
 
     /// Returns and verifies a non-empty prefix of these items.
     pub async fn items(&self, of: &BackedUpGroup, names: Vec<Bytes>) -> Result<Vec<Item>, Failure> {
-        let pieces: Vec<_> = names.iter().map(|name| PayloadPiece::parse(name)).collect();
-        // Older nodes reject piece names. After any failure, request whole payloads; that request
-        // reports a persistent error.
-        if pieces.iter().any(Option::is_some)
-            && let Ok(items) = self.verified(of, names.clone()).await
-        {
-            return Ok(items);
-        }
-        let whole = names
-            .iter()
-            .zip(&pieces)
-            .map(|(name, piece)| piece.map_or_else(|| name.clone(), |piece| piece.payload_name()));
-        let mut items = self
-            .retried(async || self.verified(of, whole.clone().collect()).await)
-            .await?;
-        for ((item, piece), name) in items.iter_mut().zip(pieces).zip(names) {
-            if let Some(piece) = piece {
-                let bytes = item.bytes.as_ref().and_then(|whole| piece.copy_from(whole));
-                *item = Item {
-                    name,
-                    bytes,
-                    crc64: piece.crc64,
-                };
-            }
-        }
-        Ok(items)
+        self.retried(async || self.verified(of, names.clone()).await)
+            .await
     }
 
     async fn retried<T>(&self, read: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
         let mut backoff = self.client.backoff();
         loop {
             let failure = match read().await {
-                Err(failure) if !failure.what.contains(ENDED) => failure,
+                Err(failure) if failure.kind != FailureKind::BackupEnded => failure,
                 result => return result,
             };
             match failure.retry {

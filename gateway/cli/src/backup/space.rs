@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use minikv_admin::http::backups::BackedUpGroup;
+use minikv_admin::backups::BackedUpGroup;
 use minikv_base::env::{clock, task};
 use minikv_node::backup::{BackupItemRef, PayloadPiece, live_items_of};
 use minikv_proto::backup::{Pack, Packed, Page, Row};
@@ -83,7 +83,7 @@ impl<'a> Space<'a> {
             .iter()
             .filter(|at| (at.group, at.space) == own)
         {
-            let page = match page::read(self.taking.place, named).await {
+            let page = match page::read(self.taking.destination, named).await {
                 Err(failure) if is_damage(&failure) => {
                     self.taking.output.warn(&failure);
                     continue;

@@ -118,7 +118,7 @@ impl StoredItems {
     }
 
     /// Whether the item is not confirmed, but a row with another stamp could confirm it.
-    pub fn is_in_doubt(&self, name: &Bytes) -> bool {
+    pub(crate) fn is_in_doubt(&self, name: &Bytes) -> bool {
         let is_known = |name: &Bytes| self.earlier.range(all_stamps(name)).next().is_some();
         let whole = PayloadPiece::parse(name).map(|piece| piece.payload_name());
         !self.has(name) && (is_known(name) || whole.as_ref().is_some_and(is_known))

@@ -39,7 +39,7 @@ use crate::interrupt::until_stopped;
 use crate::output::Output;
 
 /// Number of spaces copied concurrently.
-pub const PARALLEL: usize = 6;
+pub(crate) const PARALLEL: usize = 6;
 /// Maximum number of unfinished backups whose files are reused.
 const MAX_RESUMED: usize = 3;
 const GO_ON: &str = "run the same command again to resume";
@@ -54,7 +54,7 @@ pub struct FinishedBackup {
 /// State shared by all spaces of a backup.
 pub struct RunningBackup<'a> {
     pub source: BackupSource,
-    pub place: &'a BackupDestination,
+    pub destination: &'a BackupDestination,
     pub manifest: RefCell<Manifest>,
     pub output: Output,
     pub buffers: PackBuffers,
@@ -93,7 +93,7 @@ pub struct BackupPlan<'a> {
 pub async fn run(
     client: CliClient,
     bandwidth: Arc<Bandwidth>,
-    place: &BackupDestination,
+    destination: &BackupDestination,
     damaged_files: &BTreeSet<String>,
     plan: BackupPlan<'_>,
     output: Output,
@@ -101,7 +101,7 @@ pub async fn run(
     let source = BackupSource::begin(client, bandwidth).await?;
     let mut prepared = check_store(&source.begun.store);
     if prepared.is_ok() && plan.is_new {
-        prepared = place.create().await;
+        prepared = destination.create().await;
     }
     if let Err(failure) = prepared {
         source.end().await;
@@ -110,7 +110,7 @@ pub async fn run(
     let taking = RunningBackup {
         manifest: RefCell::new(Manifest::new(source.begun.store.clone())),
         source,
-        place,
+        destination,
         output,
         buffers: PackBuffers::default(),
         damaged_files,
@@ -129,15 +129,18 @@ pub async fn run(
     let mut manifest = taking.manifest.into_inner();
     manifest.alive_ms = 0;
     if let Err(mut failure) = copied {
-        if manifest.write(place, UNFINISHED).await.is_ok() {
+        if manifest.write(destination, UNFINISHED).await.is_ok() {
             failure.fix.get_or_insert_with(|| GO_ON.to_owned());
         }
         return Err(failure);
     }
     manifest.resume = ResumeState::default();
     manifest.pages.sort_by_key(|page| (page.group, page.space));
-    let manifest = manifest.write(place, FINISHED).await?;
-    if let Err(failure) = place
+    let manifest = manifest.write(destination, FINISHED).await?;
+    if let Err(failure) = manifest::set_newest(destination, &manifest.name).await {
+        output.warn(&failure);
+    }
+    if let Err(failure) = destination
         .delete(&manifest::file(UNFINISHED, &manifest.name))
         .await
     {
@@ -156,9 +159,9 @@ impl RunningBackup<'_> {
         self.note_progress().await?;
         let renewal = HoldRenewal::default();
         let server = self.keep_hold(&renewal);
-        let place = self.send_heartbeats(&renewal);
+        let destination = self.send_heartbeats(&renewal);
         let copy = renewal.watch(Box::pin(self.copy(plan)));
-        match race(copy, race(server, place)).await {
+        match race(copy, race(server, destination)).await {
             Either::Left(copied) => copied,
             Either::Right(Either::Left(why) | Either::Right(why)) => Err(why),
         }
@@ -180,7 +183,7 @@ impl RunningBackup<'_> {
                 clock::sleep_until(self.next_heartbeat.get()).await;
             }
             let write = Box::pin(self.note_progress());
-            let written = match self.place.storage() {
+            let written = match self.destination.storage() {
                 // The copy may be waiting for this upload, which can outlast a hold on a slow link.
                 // Unlike a disk, a bucket cannot hang, because its requests time out.
                 BackupStorage::Bucket(_) => renewal.watch(write).await,
@@ -194,7 +197,7 @@ impl RunningBackup<'_> {
     }
 
     /// Records a pack that no page lists yet, so that the next run can use it if this one is killed.
-    pub async fn note_pack(&self, index: PackIndex) -> Result<(), Failure> {
+    pub(crate) async fn note_pack(&self, index: PackIndex) -> Result<(), Failure> {
         self.manifest.borrow_mut().resume.packs.push(index);
         if self.written.get() < self.next_save.get() {
             return Ok(());
@@ -203,7 +206,7 @@ impl RunningBackup<'_> {
     }
 
     /// Whether a pack of `len` bytes, which took this long to read, should be written now.
-    pub fn is_pack_full(&self, len: u64, took: Duration) -> bool {
+    pub(crate) fn is_pack_full(&self, len: u64, took: Duration) -> bool {
         len >= self.pack_target() || (len >= MIN_PACK_BYTES && took >= PACK_TIME)
     }
 
@@ -219,7 +222,7 @@ impl RunningBackup<'_> {
         let mut so_far = self.manifest.borrow().clone();
         so_far.alive_ms = clock::wall_ms();
         let began = clock::now();
-        so_far.write(self.place, UNFINISHED).await?;
+        so_far.write(self.destination, UNFINISHED).await?;
         let pause = resume::heartbeat_pause(len, began.elapsed());
         self.next_heartbeat.set(clock::now() + pause);
         Ok(())
@@ -246,7 +249,7 @@ impl RunningBackup<'_> {
             Ok::<_, Failure>((of.group, digest))
         });
         let digests: Vec<_> = read_ahead_unordered(copies, PARALLEL, Outputs::try_collect).await?;
-        let there = self.place.list(DATA).await?;
+        let there = self.destination.list(DATA).await?;
         // A heartbeat that is still being written would outlive the deletion of its manifest.
         let _saving = self.saving.lock().await;
         let manifest = self.manifest.borrow();
@@ -259,13 +262,13 @@ impl RunningBackup<'_> {
 
     /// Records this backup's position after all finished ones, and returns the newest of them.
     async fn find_previous(&self, recorded: Option<&str>) -> Result<Option<String>, Failure> {
-        let mut names = manifest::names(self.place, FINISHED).await?;
+        let mut names = manifest::names(self.destination, FINISHED).await?;
         let own = self.manifest.borrow().name.clone();
         let follows = names.iter().filter(|name| **name > own).cloned().collect();
         // Reading every manifest would slow down each backup of a destination that is never pruned.
         let known = names.iter().position(|name| Some(&**name) == recorded);
         names.drain(..known.unwrap_or(0));
-        let mut backups = BackupCatalog::read(self.place, names).await?.backups;
+        let mut backups = BackupCatalog::read(self.destination, names).await?.backups;
         let mut outlines = backups.iter().rev().flat_map(|backup| &backup.outline);
         let series = outlines.find_map(|outline| outline.series.clone());
         let mut manifest = self.manifest.borrow_mut();
@@ -279,14 +282,14 @@ impl RunningBackup<'_> {
         let (newest, full) = (self.find_previous(plan.recorded).await?, plan.full);
         let mut pages = Vec::new();
         if let Some(name) = newest.as_ref().filter(|_| !full) {
-            match Manifest::read(self.place, FINISHED, name).await {
+            match Manifest::read(self.destination, FINISHED, name).await {
                 Ok(earlier) => pages = earlier.pages,
                 Err(failure) if is_damage(&failure) => self.output.warn(&failure),
                 Err(failure) => return Err(failure),
             }
         }
         let (runs, ended) = self.unfinished_runs(newest.as_ref()).await?;
-        let mut files = self.place.list(DATA).await?;
+        let mut files = self.destination.list(DATA).await?;
         files.retain(|file, _| !self.damaged_files.contains(file));
         pages.retain(|page| !self.damaged_files.contains(&page.file));
         let mut state = ResumeState::new(full);
@@ -299,7 +302,11 @@ impl RunningBackup<'_> {
             self.note_progress().await?;
         }
         for name in ended {
-            if let Err(failure) = self.place.delete(&manifest::file(UNFINISHED, &name)).await {
+            if let Err(failure) = self
+                .destination
+                .delete(&manifest::file(UNFINISHED, &name))
+                .await
+            {
                 self.output.warn(&failure);
             }
         }
@@ -315,7 +322,7 @@ impl RunningBackup<'_> {
         &self,
         newest: Option<&String>,
     ) -> Result<(Vec<Manifest>, Vec<String>), Failure> {
-        let mut begun = manifest::names(self.place, UNFINISHED).await?;
+        let mut begun = manifest::names(self.destination, UNFINISHED).await?;
         let own = self.manifest.borrow().name.clone();
         // A backup that is dated later than this one says nothing about when the runs began.
         let since = newest.filter(|name| **name < own);
@@ -324,7 +331,7 @@ impl RunningBackup<'_> {
         while runs.len() < MAX_RESUMED
             && let Some(name) = begun.pop()
         {
-            let run = match Manifest::read(self.place, UNFINISHED, &name).await {
+            let run = match Manifest::read(self.destination, UNFINISHED, &name).await {
                 Err(failure) if is_damage(&failure) => {
                     self.output.warn(&failure);
                     continue;
@@ -347,7 +354,7 @@ impl RunningBackup<'_> {
         let number = self.files.replace(self.files.get() + 1);
         let file = format!("{DATA}/{}/{number}.{kind}", self.manifest.borrow().name);
         let (len, began) = (bytes.len() as u64, clock::now());
-        let stored = self.place.write(&file, bytes).await?;
+        let stored = self.destination.write(&file, bytes).await?;
         self.buffers.recycle(stored);
         self.written.update(|written| written + len);
         if len >= MIN_PACK_BYTES {

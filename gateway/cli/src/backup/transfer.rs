@@ -114,7 +114,7 @@ impl BucketConnection {
     }
 
     /// Reads the keys again, unless they are newer than `max_age`.
-    pub async fn renew_keys(&self, max_age: Duration) -> Result<(), Failure> {
+    pub(crate) async fn renew_keys(&self, max_age: Duration) -> Result<(), Failure> {
         let login = self.login.clone();
         task::blocking(move || login.renew(max_age)).await
     }
@@ -124,7 +124,7 @@ impl BucketConnection {
     }
 
     /// The root element is empty if the response is not XML.
-    pub async fn send_xml(&self, call: ClientCall) -> Result<Element, Failure> {
+    pub(crate) async fn send_xml(&self, call: ClientCall) -> Result<Element, Failure> {
         let (_, body) = self.send(call).await?;
         let text = std::str::from_utf8(&body).ok();
         Ok(text.and_then(Element::parse).unwrap_or_default())

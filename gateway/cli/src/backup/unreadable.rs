@@ -31,12 +31,12 @@ const TRANSIENT: [Errno; 17] = [
 ];
 
 /// Whether an error in reading a file would recur. File systems report corruption with many codes.
-pub fn is_file_error(cause: &io::Error) -> bool {
+pub(crate) fn is_file_error(cause: &io::Error) -> bool {
     Errno::from_io_error(cause).is_some_and(|code| !TRANSIENT.contains(&code))
 }
 
 /// Whether a store has refused to return an object. That is damage if it serves other requests.
-pub fn is_refusal(failure: &Failure) -> bool {
+pub(crate) fn is_refusal(failure: &Failure) -> bool {
     let code = failure.code.as_deref();
     let is_internal = failure.retry == Some(Transient::Internal) && code != Some("RequestTimeout");
     is_internal || (failure.exit == Exit::Denied && code.is_some())

@@ -29,7 +29,7 @@ pub struct FileVersions {
 }
 
 impl FileVersions {
-    pub fn note_upload(&self, response: &HeaderMap) {
+    pub(crate) fn note_upload(&self, response: &HeaderMap) {
         let id = response.get("x-amz-version-id");
         if id.is_some_and(|id| id != "null") {
             self.is_versioned.store(true, Ordering::Relaxed);
@@ -98,7 +98,7 @@ impl FileVersions {
     }
 
     /// Warns if versions were left behind since the last call.
-    pub fn warn_if_kept(&self, output: Output) {
+    pub(crate) fn warn_if_kept(&self, output: Output) {
         if let Some(why) = self.take_refusal() {
             output.hint(
                 &format!("the bucket keeps old versions of deleted files, so their space was not freed: {why}"),

@@ -54,7 +54,7 @@ impl CallBody {
     }
 
     /// Whether the body can be sent again.
-    pub fn is_repeatable(&self) -> bool {
+    pub(crate) fn is_repeatable(&self) -> bool {
         !matches!(self, CallBody::Answer { .. })
     }
 

@@ -57,8 +57,8 @@ impl ClientCall {
     /// Whether the call leaves objects and settings unchanged.
     pub(super) fn is_read(&self) -> bool {
         self.method.is_safe()
-            || self.path.starts_with(minikv_admin::http::backups::ROUTE)
-            || self.path == minikv_admin::http::backup_history::ROUTE
+            || self.path.starts_with(minikv_admin::backups::ROUTE)
+            || self.path == minikv_admin::backup_history::ROUTE
     }
 
     /// The path must need no escaping.
@@ -106,7 +106,7 @@ impl ClientCall {
 
     /// Adds a condition header, if given. The request is then sent only once, because the first
     /// attempt may have changed the result of the condition.
-    pub fn header_if(mut self, name: &'static str, value: Option<&str>) -> ClientCall {
+    pub(crate) fn header_if(mut self, name: &'static str, value: Option<&str>) -> ClientCall {
         if let Some(value) = value {
             self.headers.push((name, value.to_owned()));
             self.repeatable = false;

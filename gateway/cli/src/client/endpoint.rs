@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use minikv_model::object::network::host_and_port;
 use minikv_service::outbound::address::TargetUrl;
 
 use crate::exit::{Exit, Failure};
@@ -108,26 +109,11 @@ impl FromStr for Endpoint {
         if rest.contains(['/', '?', '#', '@']) {
             return Err(invalid("it may contain only a scheme, host and port"));
         }
-        let default = if https { 443 } else { 80 };
-        let (host, port) = match rest.strip_prefix('[').and_then(|r| r.split_once(']')) {
-            Some((host, "")) => (host, default),
-            Some((host, port)) => (
-                host,
-                port.strip_prefix(':')
-                    .and_then(|p| p.parse().ok())
-                    .ok_or_else(|| invalid("invalid port"))?,
-            ),
-            None => match rest.rsplit_once(':') {
-                Some((host, port)) => (host, port.parse().map_err(|_| invalid("invalid port"))?),
-                None => (rest, default),
-            },
-        };
-        if host.is_empty() {
-            return Err(invalid("no host"));
-        }
+        let (host, port) = host_and_port(rest, if https { 443 } else { 80 })
+            .ok_or_else(|| invalid("invalid host or port"))?;
         Ok(Endpoint {
             https,
-            host: host.to_owned(),
+            host,
             port,
             doubt: None,
         })

@@ -5,10 +5,12 @@
 //! ours, `--from` for the source of an import).
 
 use http::{HeaderMap, StatusCode};
+use minikv_model::object::encryption::ring::LOCKED;
+use minikv_node::backup::HOLD_ENDED;
 use minikv_service::outbound::xml::Element;
 
 use crate::connection::ClientCredentials;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure, FailureKind};
 
 /// Which server a client talks to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,7 +34,7 @@ impl Side {
         }
     }
 
-    pub fn unknown_certificate(self) -> &'static str {
+    pub(crate) fn unknown_certificate(self) -> &'static str {
         match self {
             Side::Ours => {
                 "specify the CA that signed its certificate: --ca-cert FILE (for --tls auto: DATA-DIR/tls/ca.pem)"
@@ -100,6 +102,15 @@ impl ServerErrorResponse {
         refusal
     }
 
+    /// Every release sends these errors with one code. Only this function compares their texts.
+    fn kind(&self) -> FailureKind {
+        match self.code.as_str() {
+            "ServiceUnavailable" if self.message.contains(HOLD_ENDED) => FailureKind::BackupEnded,
+            "ServiceUnavailable" if self.message.contains(LOCKED) => FailureKind::KeysLocked,
+            _ => FailureKind::Other,
+        }
+    }
+
     /// Converts the response to a `Failure`. `server` is the address that returned the error.
     pub fn failure(&self, side: Side, server: &str, keys: Option<&ClientCredentials>) -> Failure {
         let exit = match self.status.as_u16() {
@@ -116,6 +127,7 @@ impl ServerErrorResponse {
             (code, message) => format!("{message} ({code})"),
         };
         let mut failure = Failure::new(exit, what);
+        failure.kind = self.kind();
         failure.code = (!self.code.is_empty()).then(|| self.code.clone());
         failure.fix = match (self.code.as_str(), keys, &self.region) {
             ("InvalidAccessKeyId" | "SignatureDoesNotMatch", Some(keys), _) => Some(format!(
@@ -141,5 +153,31 @@ impl ServerErrorResponse {
             _ => self.fix.clone(),
         };
         failure
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_texts_are_decoded_to_their_kinds() {
+        let ended = "unavailable: node 2 does not hold this backup any more: the node restarted";
+        let locked = "the master key has not been loaded from the key management service (KMS); `minikv status` shows the cause";
+        for (code, message, kind) in [
+            ("ServiceUnavailable", ended, FailureKind::BackupEnded),
+            ("ServiceUnavailable", locked, FailureKind::KeysLocked),
+            ("ServiceUnavailable", "no leader", FailureKind::Other),
+            ("InvalidArgument", ended, FailureKind::Other),
+        ] {
+            let json = serde_json::json!({ "error": { "code": code, "message": message } });
+            let xml = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
+            for body in [json.to_string(), xml] {
+                let status = StatusCode::SERVICE_UNAVAILABLE;
+                let response =
+                    ServerErrorResponse::read(status, &HeaderMap::new(), body.as_bytes());
+                assert_eq!(response.failure(Side::Ours, "", None).kind, kind, "{body}");
+            }
+        }
     }
 }

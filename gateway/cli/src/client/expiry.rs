@@ -2,8 +2,8 @@
 //!
 //! Always true: the check sends no request, and so no credentials.
 
-use minikv_admin::http::drives::DriveFinding;
-use minikv_admin::http::summary::certificates;
+use minikv_admin::drives::DriveFinding;
+use minikv_admin::summary::certificates;
 use minikv_server::tls::{renew, validity};
 use minikv_service::outbound::client::presented_chain;
 

@@ -8,6 +8,10 @@
 //!
 //! Elsewhere: finding the server and the keys (`connection`), signing, retries and redirects (`outbound::store`).
 
+pub(crate) mod default_bucket;
+pub(crate) mod port_pair;
+pub(crate) mod profile;
+
 pub mod body;
 mod call;
 pub mod endpoint;
@@ -47,7 +51,7 @@ use super::connection::{ClientCredentials, ServerConnection};
 use super::exit::{Exit, Failure, chain};
 
 /// The code of the failure when a response exceeds the limit of `CliClient::download`.
-pub const TOO_LARGE: &str = "ResponseTooLarge";
+pub(crate) const TOO_LARGE: &str = "ResponseTooLarge";
 
 pub struct CliClient {
     side: Side,
@@ -189,12 +193,15 @@ impl CliClient {
         Ok((answer.headers, answer.body))
     }
 
-    pub async fn send_json<T: DeserializeOwned>(&self, call: ClientCall) -> Result<T, Failure> {
+    pub(crate) async fn send_json<T: DeserializeOwned>(
+        &self,
+        call: ClientCall,
+    ) -> Result<T, Failure> {
         CliClient::parse_json(&self.send(call).await?.1)
     }
 
     /// Like `send_json`, for a response of up to `limit` bytes.
-    pub async fn download_json<T: DeserializeOwned>(
+    pub(crate) async fn download_json<T: DeserializeOwned>(
         &self,
         call: ClientCall,
         limit: usize,
@@ -212,7 +219,7 @@ impl CliClient {
         })
     }
 
-    pub async fn send_xml(&self, call: ClientCall) -> Result<Element, Failure> {
+    pub(crate) async fn send_xml(&self, call: ClientCall) -> Result<Element, Failure> {
         let (_, bytes) = self.send(call).await?;
         std::str::from_utf8(&bytes)
             .ok()
@@ -264,21 +271,6 @@ impl CliClient {
     /// The error for a connection that failed.
     pub fn broken(&self, cause: &dyn std::error::Error) -> Failure {
         self.connection_failed(&chain(cause))
-    }
-
-    /// Whether the server's certificate expires within `ahead` from now.
-    pub async fn certificate_ends_within(&self, ahead: Duration) -> Result<bool, Failure> {
-        let later = connections(&self.endpoint, &self.trust, ahead, Proxies::default());
-        match later.connect().await {
-            Ok(_) => Ok(false),
-            Err(SendError::Tls(_, cause)) if cause.kind() != std::io::ErrorKind::TimedOut => {
-                Ok(matches!(
-                    certificate_error(&cause),
-                    Some(CertificateError::Expired | CertificateError::ExpiredContext { .. })
-                ))
-            }
-            Err(error) => Err(self.not_sent(&error)),
-        }
     }
 
     fn failure(&self, error: &StoreError, was_retried: bool) -> Failure {

@@ -1,15 +1,12 @@
 //! Collects the pages of the admin API's lists.
-//!
-//! Always true: a response that is not marked as a page is the whole list. An older server sends one,
-//! and behind a load balancer it may do so after the pages of a newer one.
 
-use minikv_admin::http::buckets::AllBuckets;
-use minikv_admin::http::groups::UserGroups;
-use minikv_admin::http::identity::{AccessKeys, Policies, Users};
-use minikv_admin::http::providers::SignInSessions;
-use minikv_admin::http::quotas::AllUsage;
-use minikv_admin::http::replication::Links;
-use minikv_admin::http::tenants::TenantList;
+use minikv_admin::buckets::AllBuckets;
+use minikv_admin::groups::UserGroups;
+use minikv_admin::identity::{AccessKeys, Policies, Users};
+use minikv_admin::providers::SignInSessions;
+use minikv_admin::quotas::AllUsage;
+use minikv_admin::replication::Links;
+use minikv_admin::tenants::TenantList;
 use minikv_config::Environment;
 use minikv_service::tenancy::audit::verify::Verified;
 use minikv_service::tenancy::paging::{END, FIRST, NEXT_PAGE, PAGE};
@@ -69,16 +66,13 @@ impl CliClient {
         loop {
             let (headers, body) = self.send(call.clone().header(PAGE, token)).await?;
             let mut list = CliClient::parse_json(&body)?;
-            let Some(next) = headers.get(NEXT_PAGE) else {
-                return Ok(list);
-            };
             if let Some(mut earlier) = earlier {
                 earlier.append(list);
                 list = earlier;
             }
-            if next == END {
+            let Some(next) = headers.get(NEXT_PAGE).filter(|next| *next != END) else {
                 return Ok(list);
-            }
+            };
             token = String::from_utf8_lossy(next.as_bytes()).into_owned();
             earlier = Some(list);
         }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use http::{HeaderValue, Method};
-use minikv_admin::http::health::{STORE_HEADER, cluster_tag};
+use minikv_admin::health::{STORE_HEADER, cluster_tag};
 use minikv_service::outbound::client::SendError;
 use tokio::net::TcpStream;
 use tokio::time::timeout;

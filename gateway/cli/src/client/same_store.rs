@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::join;
 use http::{HeaderValue, Method};
-use minikv_admin::http::health::STORE_HEADER;
+use minikv_admin::health::STORE_HEADER;
 use minikv_service::outbound::proxy::Proxies;
 use minikv_service::outbound::retry::{RetryPolicy, Transient};
 use minikv_service::outbound::store::RemoteStore;

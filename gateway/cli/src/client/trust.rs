@@ -34,7 +34,7 @@ impl Trust {
     }
 
     /// A connector that validates certificates as of `ahead` from now.
-    pub fn connector_in(&self, ahead: Duration) -> Result<TlsConnector, Failure> {
+    pub(crate) fn connector_in(&self, ahead: Duration) -> Result<TlsConnector, Failure> {
         let named = self
             .ca_cert
             .as_ref()

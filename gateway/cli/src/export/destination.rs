@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::Object;
-use super::file_names::find_place;
+use super::file_names::file_path;
 use crate::exit::{Exit, Failure};
 
 const SOURCE_ATTRIBUTE: &str = "user.minikv.source";
@@ -50,14 +50,14 @@ impl Destination {
         }
     }
 
-    pub fn needs_survey(&self) -> bool {
+    pub(crate) fn needs_survey(&self) -> bool {
         let is_empty = fs::read_dir(&self.dir).map(|mut entries| entries.next().is_none());
         !self.overwrite && !is_empty.unwrap_or_else(|_| !self.dir.exists())
     }
 
     pub fn survey(&self, objects: &[Object], survey: &mut Survey) {
         for object in objects {
-            let path = find_place(&self.dir, &object.key);
+            let path = file_path(&self.dir, &object.key);
             // A file that cannot be examined cannot be replaced either.
             let Ok(file) = fs::metadata(&path) else {
                 continue;
@@ -87,7 +87,7 @@ impl Destination {
 
 impl Survey {
     /// Fails if the export would replace a file that is not known to be its own.
-    pub fn require_own_files(&self) -> Result<(), Failure> {
+    pub(crate) fn require_own_files(&self) -> Result<(), Failure> {
         let (file, why) = match (&self.foreign, &self.unmarked) {
             (Some(file), _) => (file, "was exported from another store or bucket"),
             (None, Some(file)) if !self.has_earlier_export => {

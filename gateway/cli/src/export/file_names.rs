@@ -126,7 +126,7 @@ fn make_directory(parent: &Path, part: &str) -> io::Result<PathBuf> {
 
 /// Creates the parent directories of a key's file, and returns its path. Later calls for other keys may
 /// rename the file, but not its directory.
-pub fn make_place(dir: &Path, key: &str) -> io::Result<PathBuf> {
+pub(crate) fn create_parents(dir: &Path, key: &str) -> io::Result<PathBuf> {
     let mut parts = key.split('/');
     let last = parts.next_back().unwrap_or_default();
     let parent = parts.try_fold(dir.to_owned(), |parent, part| make_directory(&parent, part))?;
@@ -134,7 +134,7 @@ pub fn make_place(dir: &Path, key: &str) -> io::Result<PathBuf> {
 }
 
 /// The path that a key's file has if it exists. Changes nothing.
-pub fn find_place(dir: &Path, key: &str) -> PathBuf {
+pub(crate) fn file_path(dir: &Path, key: &str) -> PathBuf {
     let mut parts = key.split('/');
     let last = parts.next_back().unwrap_or_default();
     let parent = parts.fold(dir.to_owned(), |parent, part| entry(&parent, part));
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     fn export(dir: &Path, key: &str) {
-        fs::write(make_place(dir, key).unwrap(), key).unwrap();
+        fs::write(create_parents(dir, key).unwrap(), key).unwrap();
     }
 
     /// As releases up to 0.5 did.
@@ -190,7 +190,7 @@ mod tests {
             ("./a\n", "%2E/a%0A"),
         ] {
             let dir = tempfile::tempdir().unwrap();
-            let place = make_place(dir.path(), key).unwrap();
+            let place = create_parents(dir.path(), key).unwrap();
             assert_eq!(place, dir.path().join(wanted), "{key}");
         }
     }
@@ -248,8 +248,8 @@ mod tests {
             }
             let keys: std::collections::BTreeSet<&String> = older.iter().chain(&newer).collect();
             for key in &keys {
-                let found = find_place(dir.path(), key);
-                prop_assert_eq!(&found, &make_place(dir.path(), key).unwrap());
+                let found = file_path(dir.path(), key);
+                prop_assert_eq!(&found, &create_parents(dir.path(), key).unwrap());
                 let content = fs::read_to_string(found).unwrap();
                 prop_assert_eq!(&content, *key);
             }

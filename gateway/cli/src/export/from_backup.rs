@@ -6,12 +6,11 @@
 //! Elsewhere: finding rows and data in the backup (`backup::reader`).
 
 use std::fs::File;
-use std::io::Write;
 use std::ops::Range;
 
 use bytes::Bytes;
 use futures::future::try_join;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use indicatif::ProgressBar;
 use minikv_base::env::task::read_ahead_unordered;
 use minikv_base::ids::{BucketId, VShard};
@@ -19,7 +18,6 @@ use minikv_base::types::KvError;
 use minikv_config::sources::ConfigArguments;
 use minikv_config::{Environment, load};
 use minikv_model::object::encryption::ring::KeyRing;
-use minikv_model::object::record::ListedRecord;
 use minikv_server::offline;
 use minikv_service::ops::decode_version;
 use minikv_service::store::{ContentBytes, Stage};
@@ -29,7 +27,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{ExportSummary, Object, PARALLEL, Pass};
 use crate::backup::reader::{BackedUpObject, BackupReader};
 use crate::exit::{Exit, Failure, chain};
-use crate::output::{Output, visible};
+use crate::output::Output;
 
 pub(super) struct BackupExport<'a> {
     reader: &'a BackupReader,
@@ -77,7 +75,7 @@ impl<'a> BackupExport<'a> {
                 };
                 let objects = found
                     .iter()
-                    .map(describe)
+                    .map(|object| Object::from_version(&object.version))
                     .collect::<Result<Vec<Object>, Failure>>()?;
                 let Some((to, ring)) = pass.visit(&objects, self.output)?.zip(ring.as_ref()) else {
                     continue;
@@ -150,30 +148,10 @@ impl<'a> BackupExport<'a> {
             )
             .await
             .map_err(|error| Failure::new(Exit::Failure, chain(&error)))?;
-            let mut decoded = content
-                .into_stream()
-                .map_err(|error| Failure::new(Exit::Failure, chain(&error)));
-            while let Some(bytes) = decoded.try_next().await? {
-                file.write_all(&bytes)
-                    .map_err(|cause| Failure::io("cannot write its file", &cause))?;
-                bar.inc(bytes.len() as u64);
-            }
-            Ok::<(), Failure>(())
+            super::copy(content, file, bar).await
         };
         try_join(serve, decode).await.map(drop)
     }
-}
-
-fn describe(object: &BackedUpObject) -> Result<Object, Failure> {
-    let version = &object.version;
-    let key = String::from_utf8_lossy(&version.key).into_owned();
-    let record = ListedRecord::decode(version.new.meta.clone())
-        .map_err(|error| Failure::new(Exit::Failure, format!("{}: {error}", visible(&key))))?;
-    Ok(Object {
-        key,
-        size: record.size(version.new.size),
-        modified_ms: version.modified_ms,
-    })
 }
 
 type ReadRequest = (Range<u64>, oneshot::Sender<Bytes>);

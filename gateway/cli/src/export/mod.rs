@@ -7,15 +7,17 @@
 //! * nothing is deleted; an unreadable object is reported, and the export continues.
 //!
 //! Elsewhere: which files may be replaced (`destination`), file names (`file_names`), reading the data
-//! directory of a stopped server (`stopped`) or a backup (`from_backup`).
+//! directory of a stopped server (`stopped`, `partial`) or a backup (`from_backup`).
 
 mod destination;
 mod file_names;
 mod from_backup;
+mod partial;
 mod stopped;
 pub mod tenant;
 
 use std::fs::{self, File};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -26,18 +28,25 @@ use indicatif::ProgressBar;
 use minikv_base::env::task::read_ahead_unordered;
 use minikv_config::Environment;
 use minikv_model::object::dates;
+use minikv_model::object::record::ListedRecord;
+use minikv_server::offline::OfflineAccess;
 use minikv_service::outbound::xml::{Element, url_decoded};
+use minikv_service::store::{ContentBytes, Version};
 
 use self::destination::{Destination, Survey, is_current};
 use self::from_backup::BackupExport;
+use self::partial::PartialExport;
 use super::backup::BackupBucketArgs;
 use super::backup::reader::BackupReader;
 use super::client::{CliClient, ClientCall, presence};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection, strip_scheme};
-use super::exit::{Exit, Failure};
+use super::exit::{Exit, Failure, chain};
+use super::interrupt;
 use super::output::{Output, visible};
-use super::partial_file::PartialFile;
-use super::{drive_list, get, interrupt};
+use crate::arguments::drive_list;
+use crate::client::default_bucket;
+use crate::objects::get;
+use crate::objects::partial_file::PartialFile;
 
 const PARALLEL: usize = 8;
 
@@ -93,6 +102,17 @@ struct Object {
 }
 
 impl Object {
+    fn from_version(version: &Version) -> Result<Object, Failure> {
+        let key = String::from_utf8_lossy(&version.key).into_owned();
+        let record = ListedRecord::decode(version.new.meta.clone())
+            .map_err(|error| Failure::new(Exit::Failure, format!("{}: {error}", visible(&key))))?;
+        Ok(Object {
+            key,
+            size: record.size(version.new.size),
+            modified_ms: version.modified_ms,
+        })
+    }
+
     fn modified(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.modified_ms)
     }
@@ -129,6 +149,8 @@ struct ExportSummary {
     failed: u64,
     /// Damage may have hidden some objects from the listing.
     is_incomplete: bool,
+    /// The groups that a stopped cluster node could not supply.
+    missing_groups: Vec<u16>,
 }
 
 impl ExportSummary {
@@ -189,6 +211,10 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
             from.push_str(&format!(" in backup {name}"));
             json["backup"] = name.as_str().into();
         }
+        if !done.missing_groups.is_empty() {
+            from.push_str(" (partial)");
+            json["missing_groups"] = done.missing_groups.clone().into();
+        }
         let text = format!(
             "{from} -> {}: {} written ({} bytes), {} already present",
             dir.display(),
@@ -197,6 +223,9 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
             done.there
         );
         output.answer(|| text, || json)?;
+    }
+    if !done.missing_groups.is_empty() {
+        return Err(partial::failure(&done));
     }
     let what = match (done.failed, done.is_incomplete, backup) {
         (0, false, _) => return Ok(()),
@@ -253,8 +282,19 @@ async fn from_server(
 ) -> Result<ExportSummary, Failure> {
     let environment = Environment::of_process();
     let (target, stopped, primary) = if args.stopped {
-        let (target, stopped, primary) =
+        let (stopped, primary) =
             stopped::open(&args.target, args.drives.as_deref(), &environment, output).await?;
+        let target = match &stopped.access {
+            OfflineAccess::Whole { address, root, .. } => {
+                stopped::connection(*address, root, &environment)?
+            }
+            OfflineAccess::Partial(store) => {
+                let export = PartialExport::new(store, bucket, output).await?;
+                let name = presence::store_name(store.node.cluster_id());
+                let to = dir.map(|dir| Destination::new(dir, &name, bucket, args.overwrite));
+                return run_passes(to, async |pass| export.all(prefix, pass).await).await;
+            }
+        };
         (target, Some(stopped), primary)
     } else {
         let target = ServerConnection::find(&args.target, &environment, Prefer::Environment)?;
@@ -265,7 +305,8 @@ async fn from_server(
         Some(cluster) => presence::store_name(cluster),
         None => presence::identify(&client).await?,
     };
-    let destination = dir.map(|dir| Destination::new(dir, &store, bucket, args.overwrite));
+    let name = default_bucket::full_name(&client, bucket).await?;
+    let destination = dir.map(|dir| Destination::new(dir, &store, &name, args.overwrite));
     let mut done = run_passes(destination, async |pass| {
         all(&client, bucket, prefix, pass, output).await
     })
@@ -379,6 +420,18 @@ async fn download(
     Ok(())
 }
 
+/// Writes content that this process decodes.
+async fn copy(content: ContentBytes, file: &mut File, bar: &ProgressBar) -> Result<(), Failure> {
+    let mut pieces = content.into_stream();
+    while let Some(piece) = pieces.next().await {
+        let bytes = piece.map_err(|error| Failure::new(Exit::Failure, chain(&error)))?;
+        file.write_all(&bytes)
+            .map_err(|cause| Failure::io("cannot write its file", &cause))?;
+        bar.inc(bytes.len() as u64);
+    }
+    Ok(())
+}
+
 /// Writes an object's file with `fill`. Returns false if the file is already up to date.
 async fn write(
     object: &Object,
@@ -387,7 +440,7 @@ async fn write(
     fill: impl AsyncFnOnce(&mut File) -> Result<(), Failure>,
 ) -> Result<bool, Failure> {
     let cannot = |cause| Failure::io("cannot write its file", &cause);
-    let place = || file_names::make_place(&to.dir, &object.key).map_err(cannot);
+    let place = || file_names::create_parents(&to.dir, &object.key).map_err(cannot);
     let path = place()?;
     if fs::metadata(&path).is_ok_and(|file| is_current(&file, object)) {
         to.mark(&path);

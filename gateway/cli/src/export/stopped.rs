@@ -3,25 +3,27 @@
 //!
 //! Elsewhere: reading it without modifying it (`serve::stopped`).
 
+use std::net::SocketAddr;
+
 use minikv_config::sources::ConfigArguments;
 use minikv_config::{Environment, Secret, load};
 use minikv_node::standby::StandbyError;
 use minikv_server::offline::{self, OfflineServer, OfflineServerError};
+use minikv_service::store::Credentials;
 
+use crate::arguments::drive_list;
 use crate::connection::{ClientCredentials, ConnectionArgs, ServerConnection};
-use crate::drive_list;
 use crate::exit::{Exit, Failure, chain};
 use crate::output::Output;
 use crate::standby::local;
 
-/// The address and keys come from the data directory, regardless of the environment. For a standby, also
-/// returns the cluster ID of its primary, because the server has a new one every time.
+/// For a standby, also returns the cluster ID of its primary, because the server has a new one every time.
 pub async fn open(
     args: &ConnectionArgs,
     drives: Option<&str>,
     environment: &Environment,
     output: Output,
-) -> Result<(ServerConnection, OfflineServer, Option<u128>), Failure> {
+) -> Result<(OfflineServer, Option<u128>), Failure> {
     let mut loaded = load(&ConfigArguments::default(), environment)?;
     if let Some(dir) = &args.data_dir {
         loaded.config.data_dir.clone_from(dir);
@@ -67,15 +69,29 @@ pub async fn open(
         let what = format!("{}: {why}{}", loss.group, lost.collect::<String>());
         output.warn(&Failure::new(Exit::Failure, what));
     }
+    Ok((stopped, standby.and_then(|status| status.cluster)))
+}
+
+/// The address and keys come from the data directory, regardless of the environment.
+pub fn connection(
+    address: SocketAddr,
+    root: &Credentials,
+    environment: &Environment,
+) -> Result<ServerConnection, Failure> {
     let keys = ClientCredentials {
-        access_key: stopped.root.access_key.clone(),
-        secret_key: Secret::new(&stopped.root.secret_key),
+        access_key: root.access_key.clone(),
+        secret_key: Secret::new(&root.secret_key),
         session_token: None,
-        from: loaded.config.data_dir.display().to_string(),
+        from: "the data directory".to_owned(),
     };
-    let endpoint = format!("http://{}", stopped.address).parse()?;
-    let target = ServerConnection::other(endpoint, keys, None, None, environment);
-    Ok((target, stopped, standby.and_then(|status| status.cluster)))
+    let endpoint = format!("http://{address}").parse()?;
+    Ok(ServerConnection::other(
+        endpoint,
+        keys,
+        None,
+        None,
+        environment,
+    ))
 }
 
 fn failure(error: OfflineServerError) -> Failure {
@@ -85,7 +101,7 @@ fn failure(error: OfflineServerError) -> Failure {
             failed(Exit::NotFound).fix("specify the server's data directory: --data-dir DIR")
         }
         OfflineServerError::Running { .. } => failed(Exit::Precondition).fix("omit --stopped"),
-        OfflineServerError::Partial(_) | OfflineServerError::NeedsOthers(_) => failed(Exit::Unavailable).fix(
+        OfflineServerError::NeedsOthers(_) => failed(Exit::Unavailable).fix(
             "start the remaining nodes and export from one of them; if they are not a majority, first run: minikv cluster recover --lost NODE,...",
         ),
         OfflineServerError::Recover(_) | OfflineServerError::Serve(_) => failed(Exit::Failure),

@@ -16,14 +16,15 @@ use minikv_service::tenancy::identity::list::TenantLine;
 use walkdir::WalkDir;
 
 use super::destination::{Destination, Survey};
-use super::file_names::{find_place, make_place};
+use super::file_names::{create_parents, file_path};
 use super::{ExportSummary, Pass, all, into_directory};
+use crate::access::{apply, tenant};
+use crate::arguments::drive_list;
 use crate::client::{CliClient, presence};
 use crate::connection::ConnectionArgs;
 use crate::exit::{Exit, Failure};
+use crate::objects::partial_file::PartialFile;
 use crate::output::Output;
-use crate::partial_file::PartialFile;
-use crate::{apply, drive_list, tenant};
 
 /// No bucket can have this name.
 const STATE_FILE: &str = "_state.toml";
@@ -108,7 +109,7 @@ impl TenantExport<'_> {
     fn destination(&self, bucket: &str) -> (String, Destination) {
         let name = format!("{}:{bucket}", self.owner.name);
         // The place of a folder marker is inside its directory.
-        let mut folder = find_place(self.dir, &format!("{bucket}/"));
+        let mut folder = file_path(self.dir, &format!("{bucket}/"));
         folder.pop();
         let destination = Destination::new(&folder, &self.store, &name, false);
         (name, destination)
@@ -197,7 +198,7 @@ impl TenantExport<'_> {
             let (name, destination) = self.destination(&bucket.name);
             let cannot =
                 |cause| Failure::io(format!("cannot create a directory for {name}"), &cause);
-            make_place(self.dir, &format!("{}/", bucket.name)).map_err(cannot)?;
+            create_parents(self.dir, &format!("{}/", bucket.name)).map_err(cannot)?;
             match all(
                 &self.client,
                 &name,

@@ -299,7 +299,7 @@ impl Buckets<'_> {
         Ok(())
     }
 
-    pub async fn has_lock_here(&self) -> Result<bool, Failure> {
+    pub(crate) async fn has_lock_here(&self) -> Result<bool, Failure> {
         match get(self.here, self.into, LOCK.1).await {
             Ok(_) => Ok(true),
             Err(failure) if failure.exit == Exit::NotFound => Ok(false),

@@ -101,7 +101,7 @@ impl<'a> CheckedListing<'a> {
     }
 
     /// The missed keys, each with its entry in the object listing.
-    pub fn take_missed(&mut self) -> BTreeMap<String, Version> {
+    pub(crate) fn take_missed(&mut self) -> BTreeMap<String, Version> {
         std::mem::take(&mut self.comparison.missed)
     }
 

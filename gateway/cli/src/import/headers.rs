@@ -26,10 +26,10 @@ use minikv_service::outbound::copy::{REDIRECT, STORAGE_CLASS, put};
 use super::plan::Dated;
 use super::transfer::length;
 
-pub const MTIME: &str = "x-amz-meta-mtime";
+pub(crate) const MTIME: &str = "x-amz-meta-mtime";
 pub const ENCRYPTION: &str = "x-amz-server-side-encryption";
 const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-algorithm";
-pub const TAG_COUNT: &str = "x-amz-tagging-count";
+pub(crate) const TAG_COUNT: &str = "x-amz-tagging-count";
 const CHECKSUM: &str = "x-amz-checksum-";
 const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
 const STORED_ENCODING: &str = "x-goog-stored-content-encoding";
@@ -39,7 +39,7 @@ pub fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
 }
 
 /// Headers of the PUT, or of the start of an upload. `modified_ms` is the object's date at the source.
-pub fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
+pub(crate) fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
     let mut out = HeaderMap::new();
     ContentHeaders::of_request(source).write_to(&mut out);
     // Some stores keep `aws-chunked`, although it applied only to the upload.
@@ -86,7 +86,7 @@ pub fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
 }
 
 /// Adapts the result of `to_store` to a version that keeps its time and ETag.
-pub fn for_preserving(source: &HeaderMap, out: &mut HeaderMap) {
+pub(crate) fn for_preserving(source: &HeaderMap, out: &mut HeaderMap) {
     if !source.contains_key(MTIME) {
         out.remove(MTIME);
     }
@@ -106,7 +106,7 @@ pub fn modified_ms(source: &HeaderMap, listed_ms: u64) -> u64 {
 }
 
 /// Whether minikv supports this storage class as a label. Objects of other classes become STANDARD.
-pub fn is_known_class(class: &str) -> bool {
+pub(crate) fn is_known_class(class: &str) -> bool {
     Labels::new(Some(class), None).is_ok()
 }
 
@@ -122,7 +122,7 @@ pub fn checksum(source: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
 }
 
 /// Algorithm and type of the checksum for a multipart copy of the object.
-pub fn upload_checksum(source: &HeaderMap) -> Option<(Algorithm, ChecksumKind)> {
+pub(crate) fn upload_checksum(source: &HeaderMap) -> Option<(Algorithm, ChecksumKind)> {
     let (algorithm, value) = source
         .iter()
         .find_map(|(name, value)| Some((Algorithm::by_header(name.as_str())?, value)))?;
@@ -142,13 +142,13 @@ pub fn upload_checksum(source: &HeaderMap) -> Option<(Algorithm, ChecksumKind)> 
 
 /// Whether the store may have decompressed an object that it lists with `listed` bytes. Google Cloud
 /// Storage does so unless the client accepts gzip.
-pub fn may_be_decompressed(response: &HeaderMap, listed: u64) -> bool {
+pub(crate) fn may_be_decompressed(response: &HeaderMap, listed: u64) -> bool {
     !response.contains_key(CONTENT_ENCODING)
         && (length(response) != Some(listed) || text(response, STORED_ENCODING) == Some("gzip"))
 }
 
 /// Whether a response is in gzip because the object is, and not because a proxy has compressed it.
-pub fn is_stored_gzip(response: &HeaderMap, listed: u64) -> bool {
+pub(crate) fn is_stored_gzip(response: &HeaderMap, listed: u64) -> bool {
     text(response, CONTENT_ENCODING).is_some_and(|encoding| encoding.contains("gzip"))
         && (length(response) == Some(listed) || text(response, STORED_ENCODING) == Some("gzip"))
 }
@@ -166,7 +166,7 @@ pub fn dated(headers: &HeaderMap) -> Dated {
 }
 
 /// Whether the ETag is not an MD5 of the content.
-pub fn has_opaque_etag(headers: &HeaderMap) -> bool {
+pub(crate) fn has_opaque_etag(headers: &HeaderMap) -> bool {
     text(headers, ENCRYPTION).is_some_and(|how| how != "AES256")
         || headers.contains_key(CUSTOMER_KEY)
 }

@@ -67,7 +67,12 @@ impl<'a> BucketListing<'a> {
 
     /// Whether reading a version failed because it was deleted. While MinIO has yet to replicate a
     /// deletion, it responds with 404, 405 or 500. If the listing fails too, `failure` stands.
-    pub async fn was_deleted(&self, key: &str, version: &Version, failure: &Failure) -> bool {
+    pub(crate) async fn was_deleted(
+        &self,
+        key: &str,
+        version: &Version,
+        failure: &Failure,
+    ) -> bool {
         is_from_source(failure)
             && matches!(failure.exit, Exit::NotFound | Exit::Failure)
             && matches!(self.find(key, version).await, Ok(None))

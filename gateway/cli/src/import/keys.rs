@@ -3,7 +3,6 @@
 //! Always true: each attempt plans from a new listing, so a lost response causes no duplicate.
 
 use http::Method;
-use minikv_model::object::encryption::ring::LOCKED;
 use minikv_service::outbound::retry::Transient;
 
 use super::details::ListingEvidence;
@@ -15,7 +14,7 @@ use super::report::{Report, add};
 use super::transfer::{Copied, Current, Transfer, at_source, is_from_source, is_transient};
 use super::{ImportArgs, headers};
 use crate::client::{CliClient, ClientCall};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure, FailureKind};
 
 /// Maximum attempts for a key that another client keeps writing.
 const MAX_CONFLICTS: u32 = 4;
@@ -98,7 +97,7 @@ impl OneBucket<'_> {
     }
 
     /// Like `copy`, for a key that the version listing has omitted. `current` is from the object listing.
-    pub async fn copy_missed(
+    pub(crate) async fn copy_missed(
         &self,
         name: String,
         current: Version,
@@ -420,11 +419,10 @@ impl OneBucket<'_> {
 }
 
 /// Whether the destination is full, or cannot use its encryption keys.
-pub fn blocks_all_keys(failure: &Failure) -> bool {
-    let code = failure.code.as_deref().unwrap_or_default();
-    // Locked keys have no code of their own.
-    let is_locked = code == "ServiceUnavailable" && failure.what.contains(LOCKED);
-    !is_from_source(failure) && (code == "InsufficientStorage" || is_locked)
+pub(crate) fn blocks_all_keys(failure: &Failure) -> bool {
+    let is_full =
+        failure.code.as_deref() == Some("InsufficientStorage") && !is_from_source(failure);
+    is_full || failure.kind == FailureKind::KeysLocked
 }
 
 /// Whether the same version can be copied once there is space, permission or a valid access key.

@@ -57,7 +57,7 @@ impl Layout {
 
 impl Transfer<'_> {
     /// Returns the sizes of the object's parts, or `None` if the source does not reveal them.
-    pub async fn part_sizes(
+    pub(crate) async fn part_sizes(
         &self,
         place: ImportedVersion<'_>,
         count: u64,

@@ -51,7 +51,7 @@ pub struct Key {
 impl Key {
     /// Whether the versions begin with the newest. None is marked as the latest while MinIO has yet to
     /// replicate the deletion of that version.
-    pub fn is_in_order(&self) -> bool {
+    pub(crate) fn is_in_order(&self) -> bool {
         match self.versions.iter().position(|version| version.is_latest) {
             Some(latest) => latest == 0,
             None => self

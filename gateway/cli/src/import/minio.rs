@@ -14,7 +14,7 @@ use crate::output::Output;
 const AWAIT_REPLICATION: &str =
     "import again once MinIO has replicated its deletions: mc replicate status";
 
-pub fn admin_call(name: &str) -> ClientCall {
+pub(crate) fn admin_call(name: &str) -> ClientCall {
     ClientCall::new(Method::GET).path(&format!("/minio/admin/v3/{name}"))
 }
 
@@ -39,7 +39,7 @@ pub async fn is_source(buckets: &Buckets<'_>) -> Result<bool, Failure> {
 }
 
 /// No listing reveals whether there are such objects, not even one with the prefix `a/`.
-pub fn warn_of_hidden_objects(output: Output) {
+pub(crate) fn warn_of_hidden_objects(output: Output) {
     output.hint(
         "MinIO's listing hides an object such as a/b if a is also an object, and an import cannot copy hidden objects",
         "search MinIO's drives for them before you retire it (docs/guides/import.md#hidden-objects)",
@@ -47,7 +47,7 @@ pub fn warn_of_hidden_objects(output: Output) {
 }
 
 /// The stored keys do not reveal whether an application sends the slash.
-pub fn warn_of_leading_slashes(output: Output) {
+pub(crate) fn warn_of_leading_slashes(output: Output) {
     output.hint(
         "MinIO drops a key's leading slash, but by default minikv keeps it, so an application that reads /a/b will not find a/b",
         "if you have such an application, start the server with --strip-leading-slashes (docs/guides/from-minio.md#keys-with-a-leading-slash)",
@@ -55,7 +55,7 @@ pub fn warn_of_leading_slashes(output: Output) {
 }
 
 /// MinIO ends a listing at a page of keys whose deletion it has yet to replicate.
-pub fn cut_listing(last_key: &str) -> Failure {
+pub(crate) fn cut_listing(last_key: &str) -> Failure {
     let what = format!(
         "keys after {last_key} may be missing, because MinIO stops listing at 1,000 pending deletions"
     );
@@ -63,7 +63,7 @@ pub fn cut_listing(last_key: &str) -> Failure {
 }
 
 /// If the first page has only pending deletions, the bucket seems empty.
-pub async fn warn_if_seemingly_empty(buckets: &Buckets<'_>, report: &Report) {
+pub(crate) async fn warn_if_seemingly_empty(buckets: &Buckets<'_>, report: &Report) {
     if report.listed.get() == 0
         && get(buckets.source, buckets.from, "replication")
             .await
@@ -97,7 +97,7 @@ impl MinioAccount {
     }
 
     /// Whether the key is certain to be allowed to read the tags of every object in `bucket`.
-    pub fn reads_all_tags(&self, bucket: &str) -> bool {
+    pub(crate) fn reads_all_tags(&self, bucket: &str) -> bool {
         let objects = format!("arn:aws:s3:::{bucket}/");
         let covers = |patterns: &Value, name: &str| {
             let mut patterns = patterns

@@ -63,13 +63,13 @@ use source::{Servers, SourceArgs};
 use tokio::sync::{OnceCell, Semaphore, mpsc};
 use transfer::{Transfer, at_source, expect, is_transient};
 
-use super::bucket_tenant;
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::interrupt::until_stopped;
-use super::multipart::OpenUploads;
 use super::output::Output;
+use crate::arguments::bucket_tenant;
+use crate::objects::multipart::OpenUploads;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -81,7 +81,7 @@ Examples:
   minikv import --from http://old:9000 --dry-run
   minikv import --from http://old:9000 --bucket photos --prefix 2026/
   minikv import --from http://old:9000 --bucket photos --into archive
-  minikv import --from http://old:9000 --iam
+  minikv import --from https://old:9000 --iam
   minikv import --iam minio-iam-info.zip")]
 pub struct ImportArgs {
     #[command(flatten)]
@@ -119,6 +119,9 @@ pub struct ImportArgs {
     /// Succeed although minikv has active users, groups or access keys that MinIO does not have
     #[arg(long, requires = "iam")]
     keep_iam: bool,
+    /// Allow http:// URLs of other machines, although secret keys then cross the network in plain text
+    #[arg(long, requires = "iam")]
+    allow_plaintext: bool,
     /// Skip versions to which the source denies access; a later import cannot add them
     #[arg(long)]
     skip_denied: bool,
@@ -150,9 +153,12 @@ pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
         servers.ours.clone(),
         servers.source.keys()?.access_key.clone(),
     );
+    if args.iam == Some(None) {
+        iam::require_private(&servers.source.s3, &args)?;
+    }
     let (source, here) = servers.connect()?;
     if args.preserve {
-        preflight::check_destination(&here, args.dry_run).await?;
+        preflight::check_destination(&here).await?;
     }
     let mut iam = None;
     if args.iam.is_some() {

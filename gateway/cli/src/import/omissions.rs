@@ -62,7 +62,7 @@ impl Buckets<'_> {
 }
 
 /// The parts of a versioning configuration that minikv does not support.
-pub fn in_versioning(configuration: &Element) -> impl Iterator<Item = String> {
+pub(crate) fn in_versioning(configuration: &Element) -> impl Iterator<Item = String> {
     let excluded = |what: &str| {
         format!("the exclusion of {what} from versioning; the destination keeps every version")
     };

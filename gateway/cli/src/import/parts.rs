@@ -102,7 +102,7 @@ struct Upload<'a> {
 }
 
 impl Transfer<'_> {
-    pub async fn in_parts(
+    pub(crate) async fn in_parts(
         &self,
         place: ImportedVersion<'_>,
         listed: &SourceObjectInfo,

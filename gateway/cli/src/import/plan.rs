@@ -90,7 +90,7 @@ pub enum ByDate {
 
 /// Decides by date what to copy. `newest` holds the HEAD results for the newest version at the
 /// source and at the destination.
-pub fn by_date(
+pub(crate) fn by_date(
     source: &[Version],
     here: &[Version],
     found: usize,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use minikv_model::auth::policy::{Policy, PolicyKind, differences_from_minio};
 use serde_json::{Map, Value, json};
 
-pub const REVIEW: &str =
+pub(crate) const REVIEW: &str =
     "review the policy before you switch clients over (docs/guides/from-minio.md)";
 
 /// How a bucket's policy would differ in effect from MinIO. An invalid policy is reported when it is put.
@@ -16,7 +16,7 @@ pub fn warning(document: &[u8], bucket: &str) -> Option<String> {
     describe_differences("the bucket policy", &policy, false)
 }
 
-pub fn describe_differences(what: &str, policy: &Policy, has_ldap: bool) -> Option<String> {
+pub(crate) fn describe_differences(what: &str, policy: &Policy, has_ldap: bool) -> Option<String> {
     let differences = differences_from_minio(policy, has_ldap).join("\n  ");
     (!differences.is_empty())
         .then(|| format!("{what} has a different effect in minikv than in MinIO:\n  {differences}"))

@@ -24,12 +24,8 @@ use crate::exit::{Exit, Failure};
 /// Keys whose tags are read at the same time.
 const PARALLEL_KEYS: usize = 16;
 
-pub async fn check_destination(here: &CliClient, is_dry_run: bool) -> Result<(), Failure> {
-    let request = if is_dry_run {
-        ImportRequest::Check
-    } else {
-        ImportRequest::Prepare
-    };
+pub(crate) async fn check_destination(here: &CliClient) -> Result<(), Failure> {
+    let request = ImportRequest::Check;
     let call = ClientCall::new(Method::GET)
         .query("max-buckets", "1")
         .header(import::HEADER, request.to_string());

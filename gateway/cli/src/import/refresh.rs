@@ -78,7 +78,7 @@ impl Refresh<'_> {
     }
 
     /// Compares versions with copies that cannot be replaced.
-    pub async fn in_place(
+    pub(crate) async fn in_place(
         &self,
         key: &str,
         here: &[Version],

@@ -74,7 +74,7 @@ impl NotCopied {
         }
     }
 
-    pub fn add_all(&self, other: &NotCopied) {
+    pub(crate) fn add_all(&self, other: &NotCopied) {
         add(&self.settings, other.settings.get());
         add(&self.kept, other.kept.get());
         add(&self.failed, other.failed.get());
@@ -170,7 +170,7 @@ impl Report {
     }
 
     /// Updates the progress bar. Called after each key.
-    pub fn show_progress(&self) {
+    pub(crate) fn show_progress(&self) {
         if !self.bar.is_hidden() {
             let (copied, present) = (self.copied.get(), self.present.get());
             let message = format!("{copied} copied, {present} already present, ");
@@ -194,7 +194,7 @@ impl Report {
     }
 
     /// A warning with its own advice.
-    pub fn advise(&self, text: &str, advice: &str) {
+    pub(crate) fn advise(&self, text: &str, advice: &str) {
         let text = format!("{}: {text}", self.bucket);
         self.bar.suspend(|| self.output.hint(&text, advice));
         let mut warnings = self.warnings.borrow_mut();
@@ -215,7 +215,7 @@ impl Report {
     }
 
     /// Warns of what the copy of an object with these headers lacks, once for each kind.
-    pub fn note_omissions(&self, key: &str, source: &HeaderMap) {
+    pub(crate) fn note_omissions(&self, key: &str, source: &HeaderMap) {
         for what in omissions::in_headers(source) {
             if self.omitted.borrow_mut().insert(what) {
                 self.advise(
@@ -228,7 +228,7 @@ impl Report {
 
     /// Warns of a setting that the source lacks. An import cannot tell whether it was removed there
     /// or added at the destination.
-    pub fn only_at_destination(&self, name: &str) {
+    pub(crate) fn only_at_destination(&self, name: &str) {
         self.advise(
             &format!("not set at the source, but still active at the destination: {name}"),
             "if the source has removed this setting, remove it at the destination too; an import deletes nothing",
@@ -236,7 +236,7 @@ impl Report {
     }
 
     /// Counts versions that can no longer be inserted, and warns of the first key that has any.
-    pub fn note_older_missing(&self, key: &str, count: u64) {
+    pub(crate) fn note_older_missing(&self, key: &str, count: u64) {
         if count > 0 && self.older_missing.get() == 0 {
             self.advise(
                 &format!("the destination lacks older versions of some keys, such as {key}"),
@@ -256,7 +256,7 @@ impl Report {
     }
 
     /// Reports what `unreadable` has counted, in one line for each attribute.
-    pub fn name_unreadable(&self, is_required: impl Fn(Attribute) -> bool) {
+    pub(crate) fn name_unreadable(&self, is_required: impl Fn(Attribute) -> bool) {
         for (attribute, (count, first)) in Attribute::ALL.into_iter().zip(self.unreadable.take()) {
             if count > 0 {
                 let why = format!(

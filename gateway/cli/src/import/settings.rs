@@ -276,7 +276,7 @@ pub fn is_denied(failure: &Failure) -> bool {
 }
 
 /// Whether the store does not support the call.
-pub fn is_not_offered(failure: &Failure) -> bool {
+pub(crate) fn is_not_offered(failure: &Failure) -> bool {
     let codes = [
         "NotImplemented",
         "MethodNotAllowed",

@@ -15,10 +15,10 @@ use clap::Args;
 use minikv_config::{Environment, Secret};
 
 use crate::client::endpoint::Endpoint;
+use crate::client::profile::Profile;
 use crate::client::{CliClient, Side};
 use crate::connection::{ClientCredentials, ConnectionArgs, Prefer, ServerConnection};
 use crate::exit::{Exit, Failure};
-use crate::profile::Profile;
 
 const ACCESS_KEY: &str = "MINIKV_FROM_ACCESS_KEY";
 const SECRET_KEY: &str = "MINIKV_FROM_SECRET_KEY";

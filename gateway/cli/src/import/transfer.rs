@@ -30,11 +30,11 @@ use super::listing::Version;
 use super::parts::parts_of;
 use crate::client::body::{CallBody, ProgressCallback};
 use crate::client::{CliClient, ClientCall};
-use crate::exit::{Exit, Failure};
-use crate::multipart::OpenUploads;
+use crate::exit::{Exit, Failure, FailureKind};
+use crate::objects::multipart::OpenUploads;
 
 /// S3's code for data that does not match its checksum.
-pub const BAD_DIGEST: &str = "BadDigest";
+pub(crate) const BAD_DIGEST: &str = "BadDigest";
 /// S3's code for a part of less than 5 MiB.
 const SMALL_PART: &str = "EntityTooSmall";
 /// Maximum size of a single PUT.
@@ -341,11 +341,11 @@ pub fn conditions(call: ClientCall, current: &Current) -> ClientCall {
     }
 }
 
-pub fn is_known_checksum(name: &HeaderName) -> bool {
+pub(crate) fn is_known_checksum(name: &HeaderName) -> bool {
     Algorithm::by_header(name.as_str()).is_some()
 }
 
-pub fn etag_of(headers: &HeaderMap) -> String {
+pub(crate) fn etag_of(headers: &HeaderMap) -> String {
     unquoted(headers::text(headers, "etag").unwrap_or_default()).to_owned()
 }
 
@@ -364,16 +364,15 @@ pub fn is_transient(failure: &Failure) -> bool {
 }
 
 /// Attributes a failure to the source.
-pub fn at_source(mut failure: Failure) -> Failure {
-    failure.what = format!("{FROM_SOURCE}{}", failure.what);
+pub(crate) fn at_source(mut failure: Failure) -> Failure {
+    failure.what = format!("the source: {}", failure.what);
+    failure.kind = FailureKind::AtSource;
     failure
 }
 
-const FROM_SOURCE: &str = "the source: ";
-
 /// Whether the failure has passed through `at_source`.
-pub fn is_from_source(failure: &Failure) -> bool {
-    failure.what.starts_with(FROM_SOURCE)
+pub(crate) fn is_from_source(failure: &Failure) -> bool {
+    failure.kind == FailureKind::AtSource
 }
 
 /// Checks the root element, because some web servers respond to every request with an HTML page.

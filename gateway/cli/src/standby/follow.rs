@@ -10,7 +10,7 @@ use std::path::Path;
 
 use futures::future::Either;
 use indicatif::BinaryBytes;
-use minikv_admin::http::standby_record::{NAME_RULE, is_valid_name};
+use minikv_admin::standby_record::{NAME_RULE, is_valid_name};
 use minikv_base::env::Env;
 use minikv_base::env::task::race;
 use minikv_config::drives::names_drives;
@@ -20,10 +20,10 @@ use tokio::sync::watch;
 
 use super::primary::HttpPrimary;
 use super::{AFTER_A_STOP, failure, fitted_options, local};
+use crate::arguments::drive_list;
 use crate::backup::source::in_time;
 use crate::client::presence::{self, Presence};
 use crate::connection::ServerConnection;
-use crate::drive_list;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::until_stopped;
 use crate::output::{Output, note};

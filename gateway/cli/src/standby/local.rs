@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use minikv_admin::http::standby_record::{MAX_LAG_SECONDS, age_text};
+use minikv_admin::standby_record::{MAX_LAG_SECONDS, age_text};
 use minikv_base::env::clock;
 use minikv_base::env::disk::RealDisk;
 use minikv_config::{Environment, sources};
@@ -24,7 +24,7 @@ pub fn read(dir: &Path) -> Result<Option<StandbyStatus>, Failure> {
 }
 
 /// The standby in the data directory, unless a server is named in a way that takes precedence.
-pub fn selected_by(target: &ConnectionArgs) -> Result<Option<StandbyStatus>, Failure> {
+pub(crate) fn selected_by(target: &ConnectionArgs) -> Result<Option<StandbyStatus>, Failure> {
     let environment = Environment::of_process();
     if target.names_address(&environment) {
         return Ok(None);
@@ -49,18 +49,18 @@ pub fn copy_age_ms(status: &StandbyStatus) -> Option<u64> {
     Some(clock::wall_ms().abs_diff(status.copy_time_ms?))
 }
 
-pub fn copy_time(status: &StandbyStatus) -> String {
+pub(crate) fn copy_time(status: &StandbyStatus) -> String {
     status.copy_time_ms.map(rfc3339).unwrap_or_default()
 }
 
-pub fn copy_text(status: &StandbyStatus) -> String {
+pub(crate) fn copy_text(status: &StandbyStatus) -> String {
     match copy_age_ms(status) {
         Some(ms) => format!("{} ({} ago)", copy_time(status), age_text(ms / 1000)),
         None => "not complete yet".to_owned(),
     }
 }
 
-pub fn missing_data(status: &StandbyStatus) -> Option<String> {
+pub(crate) fn missing_data(status: &StandbyStatus) -> Option<String> {
     let names = match status.missing_objects.as_slice() {
         [] => String::new(),
         names => format!(", including {}", visible(&names.join(", "))),

@@ -18,7 +18,7 @@ pub mod verify;
 use std::path::Path;
 
 use http::Method;
-use minikv_admin::http::standbys::ROUTE;
+use minikv_admin::standbys::ROUTE;
 use minikv_config::sources::ConfigArguments;
 use minikv_config::{Environment, load};
 use minikv_node::backup::RestoreError;

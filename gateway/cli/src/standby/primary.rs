@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
 use http::Method;
-use minikv_admin::http::backups::{self, BackupBegun};
-use minikv_admin::http::standby_record::{StandbyCounter, StandbyList, StandbyReport};
-use minikv_admin::http::standbys;
+use minikv_admin::backups::{self, BackupBegun};
+use minikv_admin::standby_record::{StandbyCounter, StandbyList, StandbyReport};
+use minikv_admin::standbys;
 use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_node::ClusterVersion;
 use minikv_node::backup::BackupPoint;
@@ -86,7 +86,7 @@ impl HttpPrimary {
     }
 
     /// Checks a new standby's name, address and key, and the server's version, and changes nothing.
-    pub async fn check_access(&self) -> Result<(), Failure> {
+    pub(crate) async fn check_access(&self) -> Result<(), Failure> {
         let checked = async {
             let list = self
                 .client
@@ -172,7 +172,7 @@ impl HttpPrimary {
     }
 
     /// Ends the hold of an interrupted round.
-    pub async fn release_open_hold(&self) {
+    pub(crate) async fn release_open_hold(&self) {
         let open = self.open_hold.lock().take();
         if let Some(hold) = open {
             // If this fails, the server ends it after five minutes.

@@ -96,7 +96,7 @@ fn remove_stray_certificate(dir: &Path) -> std::io::Result<()> {
 }
 
 /// Keeps a supervisor from repeating a refused promotion, which would succeed at the primary's next outage.
-pub async fn wait_after(failure: &Failure, output: Output) -> Result<(), Failure> {
+pub(crate) async fn wait_after(failure: &Failure, output: Output) -> Result<(), Failure> {
     output.warn(failure);
     until_stopped(
         std::future::pending(),

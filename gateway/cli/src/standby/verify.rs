@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use indicatif::ProgressStyle;
-use minikv_admin::http::maintenance::{Damage, Upkeep};
+use minikv_admin::maintenance::{Damage, Upkeep};
 use minikv_base::env::Env;
 use minikv_base::env::disk::{DirLock, MemoryDisk, RealDisk};
 use minikv_node::StartError;

@@ -45,28 +45,6 @@ pub fn named(environment: &Environment, options: &Options) -> Option<(&'static s
         .filter(|(_, drives)| !drives.is_empty())
 }
 
-/// Returns the data directory if MinIO's arguments specify exactly one local directory. `from` is
-/// where they came from: a variable name, or `server`.
-pub fn only_one(from: &str, drives: &[String]) -> Result<String, ConfigError> {
-    let refuse = |what: &str| {
-        Err(ConfigError::Drives {
-            from: from.to_owned(),
-            drives: drives.join(" "),
-            what: format!("expected one local directory, but found {what}"),
-        })
-    };
-    let [drive] = drives else {
-        return refuse("several directories");
-    };
-    if drive.contains("...") && drive.contains('{') {
-        return refuse("a pattern for several directories");
-    }
-    if drive.contains("://") {
-        return refuse("directories on other machines");
-    }
-    Ok(drive.clone())
-}
-
 /// The value of `data-dir` for MinIO's arguments: the one directory, or the comma-separated drives.
 pub(crate) fn as_data_dir(from: &str, drives: &[String]) -> Result<String, ConfigError> {
     if distributed::has_urls(drives) {

@@ -115,13 +115,13 @@ pub fn certificates(
 }
 
 /// The certificate and key in MinIO's default directory.
-pub fn default_pair(environment: &Environment) -> Option<[String; 2]> {
+pub(crate) fn default_pair(environment: &Environment) -> Option<[String; 2]> {
     pair_in(&Path::new(environment.get("HOME")?).join(".minio/certs"))
 }
 
 /// The certificate and key under MinIO's file names. If only one exists, both are returned so that
 /// startup fails on the missing one.
-pub fn pair_in(dir: &Path) -> Option<[String; 2]> {
+pub(crate) fn pair_in(dir: &Path) -> Option<[String; 2]> {
     let pair = ["public.crt", "private.key"].map(|name| dir.join(name));
     let is_there = pair.iter().any(|path| path.exists());
     is_there.then(|| pair.map(|path| path.to_string_lossy().into_owned()))
@@ -129,7 +129,7 @@ pub fn pair_in(dir: &Path) -> Option<[String; 2]> {
 
 /// The warning for a certificate directory without a certificate or key. It is not an error,
 /// because Kubernetes charts pass a directory even when there is no certificate.
-pub fn no_pair(named_by: &str, dir: &Path) -> String {
+pub(crate) fn no_pair(named_by: &str, dir: &Path) -> String {
     format!(
         "{named_by}: {} contains no public.crt or private.key, so the ports use plain HTTP",
         dir.display()

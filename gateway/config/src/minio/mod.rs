@@ -216,7 +216,7 @@ fn rows_of_settings() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 /// The MinIO variable for a setting, used in its documentation.
-pub fn variable_of(path: &str) -> Option<&'static str> {
+pub(crate) fn variable_of(path: &str) -> Option<&'static str> {
     let mut rows = rows_of_settings();
     rows.find(|(of, _)| *of == path).map(|(_, name)| name)
 }

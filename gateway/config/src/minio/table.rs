@@ -30,7 +30,7 @@ pub enum Meaning {
 }
 
 /// The names of the root key variables before 2021.
-pub const OLD_KEYS: [&str; 2] = ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"];
+pub(crate) const OLD_KEYS: [&str; 2] = ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"];
 
 const USERS: Option<&str> = Some("users");
 const KEYRING: Option<&str> = Some("keyring");

@@ -7,16 +7,16 @@ use super::drives::refuse_minio_store;
 use super::table::{Meaning, TABLE, row_of};
 use crate::settings::settings;
 use crate::sources::{self, ConfigArguments};
-use crate::{ConfigError, Environment, LoadedConfig, load};
+use crate::{ConfigError, Environment, ServerSettings, load};
 
 fn started(
     given: &ConfigArguments,
     environment: &[(&str, &str)],
-) -> Result<LoadedConfig, ConfigError> {
-    Ok(load(given, &Environment::of(environment))?.loaded)
+) -> Result<ServerSettings, ConfigError> {
+    load(given, &Environment::of(environment))
 }
 
-fn with(environment: &[(&str, &str)]) -> Result<LoadedConfig, ConfigError> {
+fn with(environment: &[(&str, &str)]) -> Result<ServerSettings, ConfigError> {
     started(&ConfigArguments::default(), environment)
 }
 

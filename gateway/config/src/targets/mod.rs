@@ -12,7 +12,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::str::Utf8Error;
 
-use http::uri::Authority;
+use minikv_model::object::network::host_and_port;
 pub use options::{TargetOption, is_secret, options_of};
 use percent_encoding::percent_decode_str;
 
@@ -82,17 +82,6 @@ fn kind_of(url: &str) -> Result<(TargetKind, bool), TargetError> {
 
 pub(super) fn percent_decoded(text: &str) -> Result<String, Utf8Error> {
     Ok(percent_decode_str(text).decode_utf8()?.into_owned())
-}
-
-fn parse_server(text: &str, default_port: u16) -> Option<(String, u16)> {
-    let authority: Authority = text.parse().ok()?;
-    let host = authority.host().trim_matches(['[', ']']);
-    let port = if authority.host() == text {
-        default_port
-    } else {
-        authority.port_u16()?
-    };
-    (port != 0 && !host.is_empty()).then(|| (host.to_owned(), port))
 }
 
 impl TargetSettings {
@@ -165,7 +154,7 @@ impl TargetSettings {
         let (_, port) = self.kind.scheme(self.has_tls);
         self.servers = servers
             .split(',')
-            .map(|server| parse_server(server, port))
+            .map(|server| host_and_port(server, port).filter(|(_, port)| *port != 0))
             .collect::<Option<_>>()
             .ok_or("write each server as HOST or HOST:PORT, with a port from 1 to 65535")?;
         if self.servers.len() > 1 && !matches!(self.kind, TargetKind::Kafka | TargetKind::Nats) {

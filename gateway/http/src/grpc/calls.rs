@@ -34,12 +34,12 @@ pub async fn get(call: Call, asked: GetRequest) -> Done<Response<Body>> {
     let get = kv::Get::whole(name.clone());
     let (head, value, ttl) = match asked.without_value {
         true => {
-            call.told.lock().api = "HeadObject";
-            let (head, ttl) = kv::head_with_ttl(call.ops(), &call.caller, get).await?;
+            call.call_record.lock().api = "HeadObject";
+            let (head, ttl) = kv::head(call.ops(), &call.caller, get).await?;
             (head, Bytes::new(), ttl)
         }
         false => {
-            let (found, ttl) = kv::get_with_ttl(call.ops(), &call.caller, get).await?;
+            let (found, ttl) = kv::get(call.ops(), &call.caller, get).await?;
             let size = found.head.size;
             if size > MAX_VALUE {
                 let what = format!(
@@ -79,7 +79,7 @@ pub async fn get(call: Call, asked: GetRequest) -> Done<Response<Body>> {
 pub async fn get_many(call: Call, asked: GetManyRequest) -> Done<GetManyResponse> {
     let names = asked.keys.iter().map(|key| KeyName::parse(key));
     let names = names.collect::<Result<Vec<_>, _>>()?;
-    let read = kv::several(call.ops(), &call.caller, names, MAX_READ).await;
+    let read = kv::get_many(call.ops(), &call.caller, names, MAX_READ).await;
     let read = read.map_err(|unread| {
         call.touched(KvKeyRecord::by_reads(&unread));
         unread.refused

@@ -24,14 +24,14 @@ const MAX_WATCHERS: usize = 1_000;
 
 pub struct Readiness {
     probes: Probes,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
 }
 
 impl Readiness {
     pub fn new(probes: Probes) -> Readiness {
         Readiness {
             probes,
-            places: Arc::new(Semaphore::new(MAX_WATCHERS)),
+            slots: Arc::new(Semaphore::new(MAX_WATCHERS)),
         }
     }
 }
@@ -91,12 +91,12 @@ impl Health for Readiness {
         asked: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         known(&asked)?;
-        let place = self.places.clone().try_acquire_owned();
+        let slot = self.slots.clone().try_acquire_owned();
         let too_many = |_| Status::resource_exhausted("too many watchers; call Check instead");
         let watcher = Watcher {
             probes: self.probes.clone(),
             last: None,
-            _place: place.map_err(too_many)?,
+            _place: slot.map_err(too_many)?,
         };
         let changes = stream::unfold(watcher, |mut watcher| async move {
             let next = watcher.next().await?;

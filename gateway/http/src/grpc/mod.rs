@@ -61,13 +61,13 @@ const MAX_QUESTION: usize = 16 << 10;
 /// All services of the port.
 #[derive(Clone)]
 pub struct Services {
-    state: Arc<HttpState>,
+    state: HttpState,
     /// The services that need no authentication and reveal nothing about the store.
     open: Router,
 }
 
 impl Services {
-    pub fn new(state: Arc<HttpState>) -> Services {
+    pub fn new(state: HttpState) -> Services {
         let health = HealthServer::new(Readiness::new(state.probes.clone()));
         let files = || {
             tonic_reflection::server::Builder::configure()
@@ -170,9 +170,9 @@ pub fn sent(mut response: Response<Body>) -> Response<Body> {
 
 /// A key-value RPC whose caller has been identified.
 struct Call {
-    state: Arc<HttpState>,
+    state: HttpState,
     caller: Caller,
-    told: Arc<Mutex<KvCallRecord>>,
+    call_record: Arc<Mutex<KvCallRecord>>,
 }
 
 impl Call {
@@ -183,7 +183,7 @@ impl Call {
     /// Parses and records the key that the call addresses.
     fn about(&self, key: &str) -> Result<KeyName, KvCallError> {
         let name = KeyName::parse(key)?;
-        self.told.lock().name = Some(name.clone());
+        self.call_record.lock().name = Some(name.clone());
         Ok(name)
     }
 
@@ -194,7 +194,7 @@ impl Call {
 
     /// Records the bucket that the call addresses.
     fn in_bucket(&self, bucket: &str) {
-        self.told.lock().name = Some(KeyName {
+        self.call_record.lock().name = Some(KeyName {
             bucket: bucket.to_owned(),
             key: String::new(),
         });
@@ -202,13 +202,13 @@ impl Call {
 
     /// Records the keys that the call changed or was denied access to.
     fn touched(&self, each: Vec<KvKeyRecord>) {
-        self.told.lock().each = each;
+        self.call_record.lock().each = each;
     }
 }
 
 /// Serves a unary RPC. `api` is the S3 operation name, for the audit trail and metrics.
 async fn with_one<Asked, Answer, F>(
-    state: Arc<HttpState>,
+    state: HttpState,
     request: Request<Body>,
     api: &'static str,
     work: impl FnOnce(Call, Asked) -> F,
@@ -227,7 +227,7 @@ where
 
 /// Serves a unary or streaming RPC.
 async fn answered<Asked, F>(
-    state: Arc<HttpState>,
+    state: HttpState,
     request: Request<Body>,
     api: &'static str,
     work: impl FnOnce(Call, Asked) -> F,
@@ -237,17 +237,17 @@ where
     F: Future<Output = Result<Response<Body>, KvErrorResponse>>,
 {
     let (parts, body) = request.into_parts();
-    let told = Arc::new(Mutex::new(KvCallRecord::new(api, None)));
+    let call_record = Arc::new(Mutex::new(KvCallRecord::new(api, None)));
     let mut is_known = false;
     let worked = match admit(&state, &parts, None, api).await {
         Err(refusal) => Err(refusal),
         Ok(asker) => {
             let caller = asker.caller;
-            told.lock().caller = Some(caller.clone());
+            call_record.lock().caller = Some(caller.clone());
             let call = Call {
                 state,
                 caller,
-                told: told.clone(),
+                call_record: call_record.clone(),
             };
             is_known = call.is_known();
             let most = most_for(&call.caller, MAX_VALUES);
@@ -257,15 +257,15 @@ where
             }
         }
     };
-    let mut told = told.lock().clone();
+    let mut call_record = call_record.lock().clone();
     let mut response = worked.unwrap_or_else(|mut refusal| {
-        if let Some(caller) = &told.caller {
+        if let Some(caller) = &call_record.caller {
             refusal = refusal.naming_suspension(caller);
         }
-        told.error = Some(refusal.code);
+        call_record.error = Some(refusal.code);
         refused(refusal, is_known)
     });
-    response.extensions_mut().insert(told);
+    response.extensions_mut().insert(call_record);
     response
 }
 

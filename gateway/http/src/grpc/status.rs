@@ -20,7 +20,7 @@ const AT: HeaderName = HeaderName::from_static("minikv-at");
 const RETRY: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
 
 /// `is_known`: whether the caller is authenticated.
-pub fn code_of(refusal: &KvErrorResponse, is_known: bool) -> Code {
+pub(crate) fn code_of(refusal: &KvErrorResponse, is_known: bool) -> Code {
     match refusal.status {
         StatusCode::FORBIDDEN if !is_known => Code::Unauthenticated,
         StatusCode::FORBIDDEN => Code::PermissionDenied,
@@ -52,14 +52,14 @@ pub fn status_of(refusal: KvErrorResponse, is_known: bool) -> Status {
     let wait = refusal.wait().map(|seconds| (seconds * 1_000).to_string());
     let said = refusal.said();
     let revision = said.revision.map(Option::unwrap_or_default);
-    let told = [
+    let call_record = [
         (CODE, Some(said.code)),
         (REVISION, revision),
         (AT, said.at),
         (RETRY, wait),
     ];
     let mut headers = HeaderMap::new();
-    for (name, text) in told {
+    for (name, text) in call_record {
         let value = text.and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok());
         headers.extend(value.map(|value| (name, value)));
     }

@@ -68,7 +68,7 @@ pub async fn in_default_bucket<B>(
 }
 
 /// Rewrites a request to the equivalent API call in bucket `kv`.
-pub fn as_call<B>(
+pub(crate) fn as_call<B>(
     mut request: Request<B>,
     peer: SocketAddr,
 ) -> Result<Request<B>, KvErrorResponse> {

@@ -44,7 +44,7 @@ impl KvCallRecord {
 
 impl KvKeyRecord {
     /// One record per write, as if each were a separate call, plus one for a check that was denied.
-    pub fn by_transaction(
+    pub(crate) fn by_transaction(
         checks: &[Check],
         writes: &[Write],
         failed: Option<&KvTransactionError>,
@@ -63,7 +63,7 @@ impl KvKeyRecord {
         each.chain(denied).collect()
     }
 
-    pub fn by_batch(writes: &[Write], outcomes: &[KvWriteResult]) -> Vec<KvKeyRecord> {
+    pub(crate) fn by_batch(writes: &[Write], outcomes: &[KvWriteResult]) -> Vec<KvKeyRecord> {
         let code =
             |outcome: &KvWriteResult| outcome.as_ref().err().map(|refused| refused.why.code());
         let each = writes.iter().zip(outcomes);
@@ -71,7 +71,7 @@ impl KvKeyRecord {
             .collect()
     }
 
-    pub fn by_reads(unread: &GetManyError) -> Vec<KvKeyRecord> {
+    pub(crate) fn by_reads(unread: &GetManyError) -> Vec<KvKeyRecord> {
         let is_denied = unread.refused.why == KvErrorKind::Denied;
         let denied = unread.name.iter().filter(|_| is_denied);
         denied.cloned().map(KvKeyRecord::denied).collect()

@@ -3,12 +3,11 @@
 //! Both ports serve it, because a command may know the address of only one. It is internal to the command line, so the OpenAPI
 //! document does not list it.
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use axum::routing::get;
+use minikv_model::auth::caller::Caller;
 use minikv_service::kv::{self, KeyName};
 use minikv_service::ops;
 use serde::{Deserialize, Serialize};
@@ -25,9 +24,11 @@ pub const PATH: &str = "/_minikv/default-bucket";
 pub struct DefaultBucket {
     pub name: String,
     pub exists: bool,
+    /// The caller's tenant, if it has its own bucket namespace.
+    pub namespace: Option<String>,
 }
 
-pub fn routes() -> Router<Arc<HttpState>> {
+pub fn routes() -> Router<HttpState> {
     Router::new()
         .route(PATH, get(find).put(create))
         .method_not_allowed_fallback(other_methods)
@@ -35,25 +36,32 @@ pub fn routes() -> Router<Arc<HttpState>> {
 
 fn response(
     ops::DefaultBucket { name, exists }: ops::DefaultBucket,
+    caller: &Caller,
 ) -> Result<Response, KvErrorResponse> {
-    json(&DefaultBucket { name, exists })
+    let namespace = caller.own_names.as_deref().map(str::to_owned);
+    json(&DefaultBucket {
+        name,
+        exists,
+        namespace,
+    })
 }
 
-async fn find(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+async fn find(State(state): State<HttpState>, request: Request) -> Response {
     answered(state, request, "GetDefaultBucket", |call| async move {
-        response(kv::default_bucket(call.ops(), &call.asker.caller).await?)
+        let caller = &call.asker.caller;
+        response(kv::default_bucket(call.ops(), caller).await?, caller)
     })
     .await
 }
 
-async fn create(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+async fn create(State(state): State<HttpState>, request: Request) -> Response {
     answered(state, request, "CreateBucket", |call| async move {
         let bucket = kv::ensure_default_bucket(call.ops(), &call.asker.caller).await?;
         let name = KeyName {
             bucket: bucket.name.clone(),
             key: String::new(),
         };
-        let mut response = response(bucket)?;
+        let mut response = response(bucket, &call.asker.caller)?;
         response.extensions_mut().insert(KvCallRecord {
             caller: Some(call.asker.caller),
             ..KvCallRecord::new("CreateBucket", Some(name))

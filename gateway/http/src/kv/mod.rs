@@ -29,8 +29,6 @@ pub mod schema_rules;
 pub mod transact;
 pub mod watch;
 
-use std::sync::Arc;
-
 use axum::extract::{Request, State};
 use axum::http::header::{ETAG, EXPECT};
 use axum::http::{Method, StatusCode};
@@ -55,7 +53,7 @@ use crate::state::HttpState;
 
 /// An API call whose caller has been identified.
 pub struct KvHttpCall {
-    state: Arc<HttpState>,
+    state: HttpState,
     pub asker: KvCaller,
     pub asked: KvRequest,
     pub upload: Upload,
@@ -69,7 +67,7 @@ impl KvHttpCall {
 
 /// Serves a request. `api` is the S3 operation name, for the audit trail and metrics.
 pub async fn answered<F>(
-    state: Arc<HttpState>,
+    state: HttpState,
     request: Request,
     api: &'static str,
     work: impl FnOnce(KvHttpCall) -> F,
@@ -82,11 +80,11 @@ where
     let waits = parts.headers.contains_key(EXPECT);
     // `_get` and similar names are not buckets.
     let name = request::name(&parts).ok();
-    let mut told = KvCallRecord::new(api, name.filter(|name| !name.bucket.starts_with('_')));
+    let mut call_record = KvCallRecord::new(api, name.filter(|name| !name.bucket.starts_with('_')));
     let worked = match admit(&state, &parts, Some(&upload), api).await {
         Err(refusal) => Err(refusal),
         Ok(asker) => {
-            told.caller = Some(asker.caller.clone());
+            call_record.caller = Some(asker.caller.clone());
             match KvRequest::of(parts) {
                 Err(refused) => Err(refused.into()),
                 Ok(asked) => {
@@ -103,10 +101,10 @@ where
         }
     };
     let mut response = worked.unwrap_or_else(|mut refusal| {
-        if let Some(caller) = &told.caller {
+        if let Some(caller) = &call_record.caller {
             refusal = refusal.naming_suspension(caller);
         }
-        told.error = Some(refusal.code);
+        call_record.error = Some(refusal.code);
         refusal.response()
     });
     if response.status().as_u16() >= 400 {
@@ -114,7 +112,7 @@ where
     }
     // A multi-key handler has already attached a more detailed record.
     if response.extensions().get::<KvCallRecord>().is_none() {
-        response.extensions_mut().insert(told);
+        response.extensions_mut().insert(call_record);
     }
     response
 }
@@ -134,7 +132,7 @@ fn written(revision: Revision) -> Result<Response, KvErrorResponse> {
     Ok(response)
 }
 
-pub async fn put(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+pub async fn put(State(state): State<HttpState>, request: Request) -> Response {
     answered(state, request, "PutObject", |call| async move {
         let asked = &call.asked;
         asked.allow_parameters(&["ttl"])?;
@@ -154,13 +152,13 @@ pub async fn put(State(state): State<Arc<HttpState>>, request: Request) -> Respo
 
 /// Query parameters of PUT and PATCH.
 #[derive(Deserialize, JsonSchema)]
-pub struct Lasting {
+pub struct TtlParameters {
     /// Time to live: `30s`, `5m`, `12h`, `7d`, or `never`.
     #[schemars(regex(pattern = schema_rules::TTL))]
     pub ttl: Option<String>,
 }
 
-pub async fn renew(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+pub async fn renew(State(state): State<HttpState>, request: Request) -> Response {
     answered(state, request, "RenewObject", |call| async move {
         let asked = &call.asked;
         asked.allow_parameters(&["ttl"])?;
@@ -179,7 +177,7 @@ pub async fn renew(State(state): State<Arc<HttpState>>, request: Request) -> Res
 }
 
 /// GET and HEAD.
-pub async fn get(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+pub async fn get(State(state): State<HttpState>, request: Request) -> Response {
     let is_head = *request.method() == Method::HEAD;
     let api = if is_head { "HeadObject" } else { "GetObject" };
     answered(state, request, api, |call| async move {
@@ -187,10 +185,10 @@ pub async fn get(State(state): State<Arc<HttpState>>, request: Request) -> Respo
         let get = call.asked.get()?;
         let caller = &call.asker.caller;
         let (mut response, ttl) = if is_head {
-            let (head, ttl) = kv::head_with_ttl(call.ops(), caller, get).await?;
+            let (head, ttl) = kv::head(call.ops(), caller, get).await?;
             (head_of(&head), ttl)
         } else {
-            let (mut value, ttl) = kv::get_with_ttl(call.ops(), caller, get).await?;
+            let (mut value, ttl) = kv::get(call.ops(), caller, get).await?;
             value.content = call.ops().meter().count_download(caller, value.content);
             (found(value), ttl)
         };
@@ -203,7 +201,7 @@ pub async fn get(State(state): State<Arc<HttpState>>, request: Request) -> Respo
     .await
 }
 
-pub async fn delete(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+pub async fn delete(State(state): State<HttpState>, request: Request) -> Response {
     answered(state, request, "DeleteObject", |call| async move {
         call.asked.allow_parameters(&[])?;
         let delete = kv::Delete {
@@ -252,7 +250,7 @@ pub struct Items {
     pub watch: Option<String>,
 }
 
-pub async fn range(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+pub async fn range(State(state): State<HttpState>, request: Request) -> Response {
     let mut parameters = request.uri().query().unwrap_or_default().split('&');
     if parameters.any(|one| one.split('=').next() == Some("watch")) {
         return answered(state, request, "ListenBucketNotification", watch::watch).await;
@@ -292,17 +290,17 @@ pub struct Keys {
 
 /// Keys in the order of the request.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct Several {
+pub struct GetManyResponse {
     pub items: Vec<Item>,
 }
 
-pub async fn several(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+pub async fn get_many(State(state): State<HttpState>, request: Request) -> Response {
     answered(state, request, "GetObjects", |call| async move {
         call.asked.allow_parameters(&[])?;
         let Keys { keys } = call.document().await?;
         let names = keys.iter().map(|key| KeyName::parse(key));
         let names = names.collect::<Result<Vec<_>, _>>()?;
-        let read = kv::several(call.ops(), &call.asker.caller, names, MAX_READ).await;
+        let read = kv::get_many(call.ops(), &call.asker.caller, names, MAX_READ).await;
         let items = match read {
             Ok(items) => items,
             Err(unread) => {
@@ -322,7 +320,7 @@ pub async fn several(State(state): State<Arc<HttpState>>, request: Request) -> R
         };
         let items = items.into_iter().zip(keys);
         let items = items.map(|(item, key)| item.map_or_else(|| Item::absent(key), Item::of));
-        // Without tokens, this has the form of `Several`.
+        // Without tokens, this has the form of `GetManyResponse`.
         let page = Items {
             items: items.collect(),
             next: None,

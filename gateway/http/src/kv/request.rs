@@ -31,7 +31,7 @@ use super::{KvErrorResponse, KvHttpCall};
 
 pub const ROOT: &str = "/kv/v1/";
 /// Size limit for a JSON document.
-pub const MAX_DOCUMENT: usize = 1 << 20;
+pub(crate) const MAX_DOCUMENT: usize = 1 << 20;
 /// Size limit for anonymous callers.
 const MAX_UNSIGNED_DOCUMENT: usize = 64 << 10;
 
@@ -144,7 +144,7 @@ impl KvRequest {
     }
 
     /// Rejects unknown and duplicate parameters.
-    pub fn allow_parameters(&self, known: &[&'static str]) -> Result<(), KvCallError> {
+    pub(crate) fn allow_parameters(&self, known: &[&'static str]) -> Result<(), KvCallError> {
         for (number, (name, _)) in self.query.iter().enumerate() {
             if self.query[..number].iter().any(|(other, _)| other == name) {
                 return Err(KvCallError::invalid(format!(

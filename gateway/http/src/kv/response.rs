@@ -103,7 +103,7 @@ pub fn json<T: Serialize>(value: &T) -> Result<Response, KvErrorResponse> {
 }
 
 /// Builds the response without its body.
-pub fn head_of(head: &KvMetadata) -> Response {
+pub(crate) fn head_of(head: &KvMetadata) -> Response {
     let mut response = Response::default();
     let headers = response.headers_mut();
     head.headers.write_to(headers);

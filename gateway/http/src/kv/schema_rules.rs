@@ -20,7 +20,7 @@ pub fn one_of(fields: &[&str]) -> Value {
 }
 
 /// The valid field combinations of a write.
-pub fn write_or_delete() -> Value {
+pub(crate) fn write_or_delete() -> Value {
     json!([
         { "required": ["put"], "not": { "required": ["delete"] }, "oneOf": one_of(&["value", "value64"]) },
         { "required": ["delete"], "maxProperties": 1 },

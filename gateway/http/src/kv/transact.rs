@@ -7,7 +7,6 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -222,7 +221,7 @@ impl Outcome {
     }
 }
 
-pub async fn transact(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+pub async fn transact(State(state): State<HttpState>, request: Request) -> Response {
     answered(state, request, "PutObjects", |call| async move {
         call.asked.allow_parameters(&[])?;
         let Transaction { checks, writes } = call.document_of(MAX_VALUES).await?;
@@ -241,13 +240,15 @@ pub async fn transact(State(state): State<Arc<HttpState>>, request: Request) -> 
                 (refusal.response(), Some(code))
             }
         };
-        response.extensions_mut().insert(told(&call, error, each));
+        response
+            .extensions_mut()
+            .insert(call_record(&call, error, each));
         Ok(response)
     })
     .await
 }
 
-pub async fn batch(State(state): State<Arc<HttpState>>, request: Request) -> Response {
+pub async fn batch(State(state): State<HttpState>, request: Request) -> Response {
     answered(state, request, "PutObjects", |call| async move {
         call.asked.allow_parameters(&[])?;
         let Batch { writes } = call.document_of(MAX_VALUES).await?;
@@ -263,13 +264,19 @@ pub async fn batch(State(state): State<Arc<HttpState>>, request: Request) -> Res
         });
         let results = results.collect();
         let mut response = json(&Results { results })?;
-        response.extensions_mut().insert(told(&call, None, each));
+        response
+            .extensions_mut()
+            .insert(call_record(&call, None, each));
         Ok(response)
     })
     .await
 }
 
-fn told(call: &KvHttpCall, error: Option<&'static str>, each: Vec<KvKeyRecord>) -> KvCallRecord {
+fn call_record(
+    call: &KvHttpCall,
+    error: Option<&'static str>,
+    each: Vec<KvKeyRecord>,
+) -> KvCallRecord {
     KvCallRecord {
         caller: Some(call.asker.caller.clone()),
         error,

@@ -19,6 +19,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use minikv_model::object::json;
 use minikv_service::kv::{Event, ValueWatch, Watch};
 use minikv_service::ops::UnboundedResponse;
 use schemars::JsonSchema;
@@ -134,8 +135,7 @@ impl Form {
     fn write(self, lines: &[ValueLine]) -> Bytes {
         let mut out = String::new();
         for line in lines {
-            // Serialization cannot fail, because the line contains only strings.
-            let json = serde_json::to_string(line).unwrap_or_default();
+            let json = json::encode(line);
             let line = &line.event;
             match (self, &line.token) {
                 (Form::Lines, _) => out += &json,

@@ -164,7 +164,7 @@ impl DriveCollector {
         *self.metrics.lock() = Some(metrics);
     }
 
-    pub fn set_direct_writes(&self, counts: DirectWriteCounts) {
+    pub(crate) fn set_direct_writes(&self, counts: DirectWriteCounts) {
         *self.direct.lock() = counts;
     }
 

@@ -5,7 +5,7 @@
 //! * names, types and labels are a contract with dashboards (test `names`);
 //! * labels have few values: operations, classes of status codes, groups, drives, tenants, targets, sites; never buckets, keys or clients.
 //!
-//! Elsewhere: the metrics of the whole store and of its first buckets (`minikv_admin::http::store_metrics`).
+//! Elsewhere: the metrics of the whole store and of its first buckets (`minikv_admin::store_metrics`).
 
 mod drives;
 pub mod node;
@@ -250,7 +250,6 @@ impl Metrics {
         self.traffic.lock().add(uptime, status, took);
     }
 
-    #[doc(hidden)]
     pub fn recent_traffic(&self, now: u64) -> Vec<TrafficSample> {
         self.traffic
             .lock()
@@ -268,7 +267,6 @@ impl Metrics {
         self.rejected.get_or_create(&Reason { reason }).inc();
     }
 
-    #[doc(hidden)]
     pub fn time(&self, is_trusted: bool, expiry_lag: Duration) {
         self.time_expiry_lag.set(expiry_lag.as_secs());
         self.time_trusted.set(is_trusted.into());
@@ -303,7 +301,6 @@ impl Metrics {
         self.notifications.set(targets);
     }
 
-    #[doc(hidden)]
     pub fn dropped_events(&self, counts: Vec<(String, u64)>) {
         self.notifications.set_dropped(counts);
     }
@@ -322,12 +319,10 @@ impl Metrics {
         self.drives.set(metrics);
     }
 
-    #[doc(hidden)]
     pub fn direct_writes(&self, counts: DirectWriteCounts) {
         self.drives.set_direct_writes(counts);
     }
 
-    #[doc(hidden)]
     pub fn snapshots(&self, state: Option<SnapshotState>) {
         self.drives.set_snapshots(state);
     }

@@ -78,7 +78,7 @@ impl Notifications {
         }
     }
 
-    pub fn set_dropped(&self, counts: Vec<(String, u64)>) {
+    pub(crate) fn set_dropped(&self, counts: Vec<(String, u64)>) {
         for (target, count) in counts {
             let counter = self.dropped.get_or_create(&Target { target });
             counter.inner().store(count, Ordering::Relaxed);

@@ -6,7 +6,7 @@ use minikv_base::jobs::{JobFailure, JobStatus};
 use minikv_cluster::kv::{Limit, TenantUsage, Usage};
 use minikv_node::{GroupStatus, NodeMetrics, NodeStatus, ScrubCounts};
 use minikv_proto::drive::{DriveReport, GroupSurvey};
-use minikv_storage::engine::run_store::BytesWritten;
+use minikv_storage::engine::sstable_store::BytesWritten;
 use minikv_storage::log::StreamMetrics;
 
 use super::*;

@@ -49,7 +49,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 #[derive(Clone)]
 pub struct Tls {
     config: Arc<ServerConfig>,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     timeout: Duration,
 }
 
@@ -64,14 +64,14 @@ impl Tls {
         config.ticketer = ring::Ticketer::new()?;
         Ok(Tls {
             config: Arc::new(config),
-            places: Arc::new(Semaphore::new(limits.handshakes as usize)),
+            slots: Arc::new(Semaphore::new(limits.handshakes as usize)),
             timeout: Duration::from_secs(limits.header_timeout_seconds),
         })
     }
 
     /// Enables HTTP/2 in addition to HTTP/1.1. A client that offers both gets HTTP/1.1. HTTP/2 is
     /// meant for gRPC clients, which are the only ones that offer nothing else.
-    pub fn with_http2(self) -> Tls {
+    pub(crate) fn with_http2(self) -> Tls {
         let mut config = ServerConfig::clone(&self.config);
         config.alpn_protocols.push(HTTP2.to_vec());
         Tls {
@@ -103,11 +103,11 @@ impl Tls {
         }
         let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let mut shaking = pin!(hello.into_stream(self.config.clone()));
-        let place = self.places.acquire().await;
+        let slot = self.slots.acquire().await;
         // The expensive half is computed in this poll. After that, the handshake waits for the
         // client.
         let computed = poll!(shaking.as_mut());
-        drop(place);
+        drop(slot);
         match computed {
             Poll::Ready(done) => done,
             Poll::Pending => shaking.await,

@@ -105,7 +105,7 @@ impl AccessKey {
     }
 
     /// Checks in constant time whether a token for the HTTP port was signed with this key.
-    pub fn has_signed(&self, token: &[u8], signature: &[u8]) -> bool {
+    pub(crate) fn has_signed(&self, token: &[u8], signature: &[u8]) -> bool {
         bearer::is_signed(self.secret.text.expose_secret(), token, signature)
     }
 
@@ -117,7 +117,7 @@ impl AccessKey {
     }
 
     /// The key that signs sessions created from this access key.
-    pub fn session_key(&self, master: &MasterKey) -> SessionKey {
+    pub(crate) fn session_key(&self, master: &MasterKey) -> SessionKey {
         let (access_key, secret) = (&self.principal.access_key, &self.secret.text);
         SessionKey::derive(master, access_key, secret.expose_secret())
     }
@@ -250,7 +250,6 @@ impl KeyStore {
     }
 
     /// The ID of the root key.
-    #[doc(hidden)]
     #[allow(
         clippy::disallowed_methods,
         reason = "the minimum does not depend on the order"

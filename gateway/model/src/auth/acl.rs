@@ -55,7 +55,7 @@ pub fn asks_object(action: Action) -> bool {
 }
 
 /// The object's owner, if that owner governs this action and is not the bucket's owner.
-pub fn other_owner<'a>(
+pub(crate) fn other_owner<'a>(
     rules: &BucketRules,
     object: Option<&'a ObjectAcl>,
     action: Action,

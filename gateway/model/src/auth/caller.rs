@@ -181,7 +181,6 @@ impl Caller {
     }
 
     /// The same caller, for work that the server or root does for a tenant, even while it is suspended.
-    #[doc(hidden)]
     pub fn ignoring_suspension(self) -> Caller {
         Caller {
             ignores_suspension: true,
@@ -189,13 +188,11 @@ impl Caller {
         }
     }
 
-    #[doc(hidden)]
     pub fn ignores_suspension(&self) -> bool {
         self.ignores_suspension
     }
 
     /// Records why the request is denied, for its response. The first reason is kept.
-    #[doc(hidden)]
     pub fn note_suspension_denial(&self, suspended: Suspended) {
         if let Some(denial) = self.request.denial() {
             denial.get_or_init(|| suspended);
@@ -203,7 +200,6 @@ impl Caller {
     }
 
     /// The suspension that has denied this request, or a part of it.
-    #[doc(hidden)]
     pub fn suspension_denial(&self) -> Option<Suspended> {
         self.request.denial()?.get().copied()
     }
@@ -247,7 +243,6 @@ impl Caller {
     }
 
     /// The same caller and request, for an operation that MinIO authorizes with this action.
-    #[doc(hidden)]
     pub fn with_minio_action(&self, action: MinioAction) -> Caller {
         Caller {
             minio_action: Some(action),

@@ -74,7 +74,7 @@ pub fn query(pairs: &[(String, String)], without: &str) -> String {
 
 /// Like `query`, but keeps the values of a repeated parameter in the order sent. MinIO's Go library
 /// signs this form.
-pub fn query_by_name(pairs: &[(String, String)], without: &str) -> String {
+pub(crate) fn query_by_name(pairs: &[(String, String)], without: &str) -> String {
     let mut encoded = encoded(pairs, without);
     encoded.sort_by(|(one, _), (other, _)| one.cmp(other));
     joined(encoded)

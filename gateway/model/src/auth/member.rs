@@ -97,8 +97,33 @@ impl DirectoryUser {
         decision
     }
 
+    /// Why `caller` may not read what the master key `key` encrypts. Only a policy that an earlier
+    /// release stored can deny that.
+    pub fn decrypt_denial(&self, caller: &Caller, key: &str) -> Option<Reason> {
+        let account = account_number(caller.tenant);
+        let question = PolicyQuery {
+            who: PolicyCaller::Somebody {
+                account: &account,
+                user: Some(&self.user),
+                canonical_id: caller.canonical_id(),
+            },
+            action: Action::GetObject,
+            resource: Resource::Service,
+            facts: &CallFacts {
+                caller,
+                account: &account,
+                tags: ObjectContext::default(),
+            },
+        };
+        let denial = |policy: &Policy| policy.decrypt_denial(key, &question);
+        if self.narrowed_by.as_deref().and_then(denial).is_some() {
+            return Some(Reason::KeyPolicy);
+        }
+        let mut policies = self.policies.iter();
+        policies.find_map(|one| Some(Reason::UserPolicy(one.name.clone(), denial(&one.policy)?)))
+    }
+
     /// Whether the key or any of the user's policies has MinIO's dialect.
-    #[doc(hidden)]
     pub fn has_minio_policy(&self) -> bool {
         let attached = self.policies.iter().map(|attached| &attached.policy);
         attached
@@ -114,7 +139,6 @@ impl DirectoryUser {
     }
 
     /// The action that this user also needs. MinIO shows attributes only to readers of the object.
-    #[doc(hidden)]
     pub fn prerequisite(&self, action: Action) -> Option<Action> {
         let read = match action {
             Action::GetObjectAttributes => Action::GetObject,

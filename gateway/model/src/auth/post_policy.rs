@@ -373,9 +373,10 @@ mod tests {
         let offset = r#"{"expiration":"2026-12-01T02:00:00+02:00","conditions":[]}"#;
         let read = PostPolicy::read(&BASE64.encode(offset)).unwrap();
         assert_eq!(read.expires_at, 1_796_083_200);
-        // PowerShell's [Text.Encoding]::Unicode.
+        // UTF-16 with a byte-order mark.
         let policy = r#"{"expiration":"2026-12-01T00:00:00Z","conditions":[]}"#;
-        let wide: Vec<u8> = policy.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let marked = format!("\u{feff}{policy}");
+        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert!(PostPolicy::read(&BASE64.encode(wide)).is_ok());
         let loud = r#"{"EXPIRATION":"2026-12-01T00:00:00Z","CONDITIONS":[]}"#;
         assert!(

@@ -37,7 +37,7 @@ pub struct RequestBuckets {
 
 impl RequestBuckets {
     /// For the server's internal calls, where this information is never read.
-    pub fn nobodys() -> RequestBuckets {
+    pub(crate) fn nobodys() -> RequestBuckets {
         RequestBuckets {
             count: AtomicUsize::new(usize::MAX),
             ..RequestBuckets::default()

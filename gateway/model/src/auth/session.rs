@@ -40,7 +40,7 @@ use crate::object::encryption::ring::{KeyRing, LOCKED};
 
 /// Maximum size of a token's body in bytes. Its base64 encoding must leave space for other headers
 /// (`s3::header_rules`).
-pub const LONGEST_BODY: usize = 4_400;
+pub(crate) const LONGEST_BODY: usize = 4_400;
 
 const ID_BYTES: usize = 8;
 const MAC_BYTES: usize = 32;
@@ -208,7 +208,7 @@ pub fn make(
 }
 
 /// The parent access key that a token claims. Nothing is verified.
-pub fn claimed_parent(token: &str) -> Option<String> {
+pub(crate) fn claimed_parent(token: &str) -> Option<String> {
     let bytes = BASE64URL.decode(token).ok()?;
     let body: Body = serde_json::from_slice(bytes.get(ID_BYTES + MAC_BYTES..)?).ok()?;
     Some(body.parent)

@@ -13,7 +13,9 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
+use time::format_description::BorrowedFormatItem;
 use time::format_description::well_known::Rfc3339;
+use time::macros::format_description;
 use time::{Date, Month, OffsetDateTime, UtcDateTime};
 
 const MONTHS: [&str; 12] = [
@@ -22,19 +24,13 @@ const MONTHS: [&str; 12] = [
 /// 9999-12-31T23:59:59Z. Later times are formatted as this one.
 pub(super) const LAST: u64 = 253_402_300_799;
 
-/// Year, month, day, hour, minute and second in UTC.
-fn fields(seconds: u64) -> [u32; 6] {
-    let at = UtcDateTime::from_unix_timestamp(seconds.min(LAST) as i64).unwrap_or(UtcDateTime::MAX);
-    let (year, month, day) = at.to_calendar_date();
-    let (hour, minute, second) = at.as_hms();
-    [
-        year as u32,
-        month as u32,
-        day.into(),
-        hour.into(),
-        minute.into(),
-        second.into(),
-    ]
+fn utc(seconds: u64) -> UtcDateTime {
+    UtcDateTime::from_unix_timestamp(seconds.min(LAST) as i64).unwrap_or(UtcDateTime::MAX)
+}
+
+fn format(seconds: u64, description: &[BorrowedFormatItem<'_>]) -> String {
+    let text = utc(seconds).format(description);
+    text.expect("a date and time in UTC has every component")
 }
 
 /// Converts to seconds since 1970. Returns `None` if the date or time is invalid or before 1970.
@@ -44,7 +40,7 @@ fn unix(year: i32, month: u8, day: u8, [hour, minute, second]: [u8; 3]) -> Optio
     at.as_utc().unix_timestamp().try_into().ok()
 }
 
-/// Appends a zero-padded number. `time`'s formatter cannot append to a `String`.
+/// Appends a zero-padded number.
 fn digits(out: &mut String, value: u32, width: u32) {
     for place in (0..width).rev() {
         out.push((b'0' + (value / 10_u32.pow(place) % 10) as u8) as char);
@@ -62,8 +58,8 @@ fn number<T: FromStr>(text: &str, range: Range<usize>) -> Option<T> {
 
 /// Year, month and day.
 pub fn civil_date(seconds: u64) -> (i32, u8, u8) {
-    let [year, month, day, ..] = fields(seconds);
-    (year as i32, month as u8, day as u8)
+    let (year, month, day) = utc(seconds).to_calendar_date();
+    (year, month.into(), day)
 }
 
 /// `Wed, 21 Oct 2015 07:28:00 GMT`.
@@ -115,17 +111,10 @@ fn parse_fixdate(text: &str) -> Option<u64> {
 
 /// `20151021T072800Z`.
 pub fn amz_date(seconds: u64) -> String {
-    let [year, month, day, hour, minute, second] = fields(seconds);
-    let mut out = String::with_capacity(16);
-    digits(&mut out, year, 4);
-    digits(&mut out, month, 2);
-    digits(&mut out, day, 2);
-    out.push('T');
-    digits(&mut out, hour, 2);
-    digits(&mut out, minute, 2);
-    digits(&mut out, second, 2);
-    out.push('Z');
-    out
+    format(
+        seconds,
+        format_description!("[year][month][day]T[hour][minute][second]Z"),
+    )
 }
 
 /// Parses `20151021T072800Z`.
@@ -140,29 +129,18 @@ pub fn parse_amz_date(text: &str) -> Option<u64> {
 
 /// `2015-10-21-07-28-00`, as used in the names of log objects.
 pub fn dashed(seconds: u64) -> String {
-    let [year, month, day, hour, minute, second] = fields(seconds);
-    let mut out = String::with_capacity(19);
-    digits(&mut out, year, 4);
-    for value in [month, day, hour, minute, second] {
-        out.push('-');
-        digits(&mut out, value, 2);
-    }
-    out
+    format(
+        seconds,
+        format_description!("[year]-[month]-[day]-[hour]-[minute]-[second]"),
+    )
 }
 
-/// Writes `21/Oct/2015:07:28:00 +0000`, as used in access log lines.
-pub fn write_log_date(out: &mut String, seconds: u64) {
-    let [year, month, day, hour, minute, second] = fields(seconds);
-    digits(out, day, 2);
-    out.push('/');
-    out.push_str(MONTHS[month as usize - 1]);
-    out.push('/');
-    digits(out, year, 4);
-    for value in [hour, minute, second] {
-        out.push(':');
-        digits(out, value, 2);
-    }
-    out.push_str(" +0000");
+/// `21/Oct/2015:07:28:00 +0000`, as used in access log lines.
+pub fn log_date(seconds: u64) -> String {
+    format(
+        seconds,
+        format_description!("[day]/[month repr:short]/[year]:[hour]:[minute]:[second] +0000"),
+    )
 }
 
 /// Formats milliseconds as `2015-10-21T07:28:00.123Z`.
@@ -172,19 +150,21 @@ pub fn rfc3339(ms: u64) -> String {
     out
 }
 
-/// Like `rfc3339`, but appends to `out`.
+/// Like `rfc3339`, but appends to `out`. A listing calls it for each key, so it does not interpret
+/// a format description or allocate.
 pub fn write_rfc3339(out: &mut String, ms: u64) {
-    let [year, month, day, hour, minute, second] = fields(ms / 1_000);
-    digits(out, year, 4);
+    let at = utc(ms / 1_000);
+    let ((year, month, day), (hour, minute, second)) = (at.to_calendar_date(), at.as_hms());
+    digits(out, year as u32, 4);
     for (before, value) in [
-        ('-', month),
+        ('-', u8::from(month)),
         ('-', day),
         ('T', hour),
         (':', minute),
         (':', second),
     ] {
         out.push(before);
-        digits(out, value, 2);
+        digits(out, value.into(), 2);
     }
     out.push('.');
     digits(out, (ms % 1_000) as u32, 3);
@@ -211,11 +191,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_formatted_in_the_three_wire_formats() {
+    fn dates_are_formatted_in_every_wire_format() {
         let seconds = 1_445_412_480;
         assert_eq!(http_date(seconds), "Wed, 21 Oct 2015 07:28:00 GMT");
         assert_eq!(amz_date(seconds), "20151021T072800Z");
         assert_eq!(rfc3339(seconds * 1_000 + 7), "2015-10-21T07:28:00.007Z");
+        assert_eq!(dashed(86_461), "1970-01-02-00-01-01");
+        assert_eq!(log_date(86_461), "02/Jan/1970:00:01:01 +0000");
         assert_eq!(http_date(0), "Thu, 01 Jan 1970 00:00:00 GMT");
     }
 

@@ -4,36 +4,19 @@
 //! single-part object's ETag is the hex MD5 of its bytes. A multipart object's is the hex MD5 of
 //! its parts' MD5s, followed by `-N`.
 
+use hex_simd::{AsOut, AsciiCase};
 use md5::{Digest, Md5};
 
 /// Lower-case hex.
 pub fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut out = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        out.push(DIGITS[usize::from(byte >> 4)] as char);
-        out.push(DIGITS[usize::from(byte & 15)] as char);
-    }
-    out
+    hex_simd::encode_to_string(bytes, AsciiCase::Lower)
 }
 
 /// The bytes of lower- or upper-case hex; `None` for anything else (signs, spaces, odd lengths).
 pub fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let text = text.as_bytes();
-    if text.len() != 2 * N {
-        return None;
-    }
-    let digit = |b: u8| match b {
-        b'0'..=b'9' => Some(b - b'0'),
-        b'a'..=b'f' => Some(b - b'a' + 10),
-        b'A'..=b'F' => Some(b - b'A' + 10),
-        _ => None,
-    };
     let mut out = [0; N];
-    for (at, pair) in text.chunks_exact(2).enumerate() {
-        out[at] = digit(pair[0])? << 4 | digit(pair[1])?;
-    }
-    Some(out)
+    let is_hex = text.len() == 2 * N && hex_simd::decode(text.as_bytes(), out[..].as_out()).is_ok();
+    is_hex.then_some(out)
 }
 
 /// The ETag of a multipart object: the MD5 of its parts' binary MD5s, followed by the part count.

@@ -37,8 +37,6 @@ pub enum ImportRequest {
     Overwrite,
     /// Checks that the caller may preserve history.
     Check,
-    /// Like `Check`, and also requires the cluster version.
-    Prepare,
     /// Like `Copy`, for a new version that keeps its history.
     Preserve(Preserved),
 }
@@ -62,8 +60,8 @@ impl ImportRequest {
         Ok(match text {
             "copy" => ImportRequest::Copy,
             "overwrite" => ImportRequest::Overwrite,
-            "check" => ImportRequest::Check,
-            "prepare" => ImportRequest::Prepare,
+            // Commands of release 0.6 also send `prepare`.
+            "check" | "prepare" => ImportRequest::Check,
             fields => return ImportRequest::preserve(parse_fields(fields)?),
         })
     }
@@ -106,7 +104,7 @@ impl ImportRequest {
                     )
             }
             ImportRequest::Overwrite => operation == "PutObjectTagging",
-            ImportRequest::Check | ImportRequest::Prepare => operation == "ListBuckets",
+            ImportRequest::Check => operation == "ListBuckets",
             ImportRequest::Preserve(_) => writes_object || operation == "DeleteObject",
         }
     }
@@ -141,7 +139,6 @@ impl fmt::Display for ImportRequest {
             ImportRequest::Copy => f.write_str("copy"),
             ImportRequest::Overwrite => f.write_str("overwrite"),
             ImportRequest::Check => f.write_str("check"),
-            ImportRequest::Prepare => f.write_str("prepare"),
             ImportRequest::Preserve(preserved) => {
                 if let Some(etag) = &preserved.etag {
                     write!(f, "etag={}&", utf8_percent_encode(etag, COMPONENT))?;

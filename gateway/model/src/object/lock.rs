@@ -28,11 +28,6 @@ pub enum LockError {
     Half,
     #[error("Legal Hold must be either of 'ON' or 'OFF'")]
     Hold,
-    /// Never returned. It is part of the released API.
-    #[error(
-        "Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object requests with Object Lock parameters"
-    )]
-    NoChecksum,
     #[error("x-amz-bypass-governance-retention must be true or false")]
     Bypass,
     #[error(

@@ -157,11 +157,6 @@ impl NotificationRule {
         }
     }
 
-    /// Whether the rule names an event that builds before cluster version 7 do not support.
-    pub fn needs_origins(&self) -> bool {
-        !self.names(EventName::Put) && (self.names(EventName::Copy) || self.names(EventName::Post))
-    }
-
     fn has_event(&self, event: EventName) -> bool {
         self.names(self.name_of(event))
     }
@@ -172,7 +167,7 @@ impl NotificationRule {
 
     /// Returns this rule with the feed position of an equivalent rule in `before`, if any. Clients
     /// resubmit all rules to change one, and some omit the IDs.
-    pub fn going_on_from(&self, before: &[NotificationRule]) -> NotificationRule {
+    pub(crate) fn going_on_from(&self, before: &[NotificationRule]) -> NotificationRule {
         let told = |rule: &NotificationRule| {
             let (prefix, suffix) = (rule.prefix.clone(), rule.suffix.clone());
             (rule.arn.clone(), rule.events.clone(), prefix, suffix)
@@ -241,13 +236,9 @@ pub fn replacing(before: &[NotificationRule], rules: &[NotificationRule]) -> Vec
         .collect()
 }
 
-/// Rejects rules that AWS rejects, and rules that would never report anything.
-pub fn check(rules: &[NotificationRule]) -> Result<(), NotificationRuleError> {
-    check_with(rules, &|_| false)
-}
-
-/// Like `check`, but accepts what MinIO accepts for the rules whose target has MinIO's format.
-pub fn check_with(
+/// Rejects rules that AWS rejects, and rules that would never report anything. A rule whose target
+/// has MinIO's format may be anything that MinIO accepts.
+pub fn check(
     rules: &[NotificationRule],
     is_minio: &dyn Fn(&NotificationRule) -> bool,
 ) -> Result<(), NotificationRuleError> {
@@ -439,7 +430,7 @@ pub(crate) mod tests {
     fn overlapping_rules_are_rejected() {
         let (all, created) = ("s3:ObjectCreated:*", "s3:ObjectCreated:Put");
         let removed = "s3:ObjectRemoved:*";
-        let both = |one: NotificationRule, two: NotificationRule| check(&[one, two]);
+        let both = |one: NotificationRule, two: NotificationRule| check(&[one, two], &|_| false);
         for other in [
             rule("b", &[created], "", ""),
             rule("b", &[removed, created], "in/deep/", ""),
@@ -471,7 +462,7 @@ pub(crate) mod tests {
             ("s3:ObjectCreate", ""),
             ("", ""),
         ] {
-            let refused = check(&[rule("a", &[event], "", "")]).unwrap_err();
+            let refused = check(&[rule("a", &[event], "", "")], &|_| false).unwrap_err();
             assert!(matches!(refused, NotificationRuleError::Event(..)));
             assert!(refused.to_string().contains(instead), "{refused}");
         }

@@ -5,14 +5,14 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, utf8_percent_encode};
 
 /// Encodes everything except the unreserved characters of RFC 3986.
-pub const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC
+pub(crate) const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
     .remove(b'~');
 
 /// Encodes the characters in `set`, which must include `%` and `+`. A space becomes `+`.
-pub fn form_encode(text: &str, set: &'static AsciiSet) -> String {
+pub(crate) fn form_encode(text: &str, set: &'static AsciiSet) -> String {
     let mut out = String::with_capacity(text.len() + 8);
     out.extend(utf8_percent_encode(text, set).map(|part| if part == "%20" { "+" } else { part }));
     out

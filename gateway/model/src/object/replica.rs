@@ -23,6 +23,8 @@ use super::tags::Tags;
 pub const NAME: &str = "minikv-replica";
 /// The header that carries the mark.
 pub const HEADER: &str = "x-amz-meta-minikv-replica";
+/// Identifies a DELETE that replicates a delete marker, which has no metadata for a mark.
+pub const MARKER_HEADER: &str = "x-minikv-replica";
 /// The number of digits of the store ID in a mark.
 const STORE_DIGITS: usize = 16;
 

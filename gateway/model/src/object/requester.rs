@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use prost::Message;
 
-/// The kind of request that created a single-part object.
+/// The kind of request that created a single-part object or a delete marker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum WriteMethod {
     #[default]
@@ -13,6 +13,8 @@ pub enum WriteMethod {
     Copy = 1,
     /// A browser form.
     Post = 2,
+    /// Another store's replication of a delete marker.
+    Replica = 3,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -61,6 +63,7 @@ impl Requester {
             method: match wire.method {
                 1 => WriteMethod::Copy,
                 2 => WriteMethod::Post,
+                3 => WriteMethod::Replica,
                 _ => WriteMethod::Put,
             },
         }

@@ -68,7 +68,7 @@ impl EventName {
                 EventName::CompleteMultipartUpload
             }
             ChangeKind::Put => match Requester::decode(&change.origin).method {
-                WriteMethod::Put => EventName::Put,
+                WriteMethod::Put | WriteMethod::Replica => EventName::Put,
                 WriteMethod::Copy => EventName::Copy,
                 WriteMethod::Post => EventName::Post,
             },
@@ -139,7 +139,6 @@ impl S3Event<'_> {
     }
 
     /// Like `record`, with details that the change may lack.
-    #[doc(hidden)]
     pub fn record_with(&self, form: KeyForm, details: &EventObject) -> Value {
         let key = String::from_utf8_lossy(&self.change.key);
         let key = match form {

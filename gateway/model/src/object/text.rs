@@ -5,6 +5,7 @@
 //!   bytes -> encoding -> line endings -> straight quotes for the syntax -> text
 //! ```
 //! Always true:
+//! * text is UTF-8 unless a byte-order mark says that it is UTF-16; no encoding is guessed;
 //! * UTF-8 text with straight quotes, as programs generate it, keeps its meaning;
 //! * quotes and spaces inside a quoted value, in a comment or between XML tags are preserved;
 //! * errors never quote the text, because it may contain a secret.
@@ -14,6 +15,8 @@
 mod quotes;
 
 use std::borrow::Cow;
+
+use encoding_rs::UTF_8;
 
 /// The syntax of the text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,11 +40,7 @@ pub enum TextError {
     )]
     BrokenUtf16 { line: usize },
     #[error(
-        "the text is in UTF-32; save it as UTF-8, or convert it: iconv -f UTF-32 -t UTF-8 OLD > NEW"
-    )]
-    Utf32,
-    #[error(
-        "line {line} contains a NUL byte, so the input is not text; provide plain text saved as UTF-8"
+        "line {line} contains a NUL byte, so the input is binary, UTF-32, or UTF-16 without a byte-order mark; save it as plain text in UTF-8"
     )]
     Binary { line: usize },
     #[error(
@@ -52,57 +51,28 @@ pub enum TextError {
 
 /// Decodes and normalizes text, regardless of which editor saved it.
 pub fn read(bytes: &[u8], syntax: Syntax) -> Result<Cow<'_, str>, TextError> {
-    let text = decode(bytes)?;
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    let line = |at| line_at(text.as_bytes(), at);
+    // In XML, a key may contain a NUL byte, but the first tag cannot.
+    if let Some(at) = text
+        .find('\0')
+        .filter(|at| syntax != Syntax::Xml || *at < 2)
+    {
+        return Err(TextError::Binary { line: line(at) });
+    }
+    if is_malformed {
+        let line = text.find(char::REPLACEMENT_CHARACTER).map_or(1, line);
+        return Err(if encoding == UTF_8 {
+            TextError::NotUtf8 { line }
+        } else {
+            TextError::BrokenUtf16 { line }
+        });
+    }
+    // The XML parser handles all line endings.
     if syntax == Syntax::Xml {
-        // The XML parser handles all line endings, and a key may contain a NUL byte.
         return quotes::straighten(text, syntax);
     }
-    if let Some(at) = text.find('\0') {
-        let line = line_at(text.as_bytes(), at);
-        return Err(TextError::Binary { line });
-    }
     quotes::straighten(with_newlines(text), syntax)
-}
-
-fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
-    let bytes = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(TextError::Utf32),
-        [0xff, 0xfe, rest @ ..] => return utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => return utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => rest,
-        // Some programs omit the byte-order mark. UTF-8 text never starts like this.
-        [first, 0, ..] if *first != 0 => return utf16(bytes, u16::from_le_bytes),
-        [0, second, ..] if *second != 0 => return utf16(bytes, u16::from_be_bytes),
-        _ => bytes,
-    };
-    std::str::from_utf8(bytes)
-        .map(Cow::Borrowed)
-        .map_err(|error| TextError::NotUtf8 {
-            line: line_at(bytes, error.valid_up_to()),
-        })
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>, TextError> {
-    let (pairs, half) = bytes.as_chunks();
-    let units = pairs.iter().copied().map(unit);
-    let mut text = String::with_capacity(pairs.len());
-    for decoded in char::decode_utf16(units) {
-        let Ok(character) = decoded else {
-            return Err(broken_after(&text));
-        };
-        text.push(character);
-    }
-    if half.is_empty() {
-        Ok(Cow::Owned(text))
-    } else {
-        Err(broken_after(&text))
-    }
-}
-
-fn broken_after(text: &str) -> TextError {
-    TextError::BrokenUtf16 {
-        line: line_at(text.as_bytes(), text.len()),
-    }
 }
 
 /// The 1-based line number of a byte offset.

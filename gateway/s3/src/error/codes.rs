@@ -388,10 +388,7 @@ fn marked(error: WireError, marker: Option<Marker>) -> WireError {
     let Some(marker) = marker else { return error };
     let error = error.header(HeaderName::from_static("x-amz-delete-marker"), "true");
     match marker.version {
-        Some(version) => error.header(
-            HeaderName::from_static("x-amz-version-id"),
-            version.to_string(),
-        ),
+        Some(version) => error.header(HeaderName::from_static("x-amz-version-id"), version),
         None => error,
     }
 }

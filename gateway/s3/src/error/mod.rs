@@ -58,7 +58,7 @@ impl WireError {
 
     /// `NotImplemented`, 400: an operation that minikv does not support. Not a 501, because some
     /// SDKs retry every 5xx.
-    pub fn missing_operation(name: &str) -> WireError {
+    pub(crate) fn missing_operation(name: &str) -> WireError {
         let message = format!("minikv does not have the operation {name}");
         let status = match name {
             // Mountpoint requires status 501 to detect that renaming is unsupported.
@@ -69,7 +69,7 @@ impl WireError {
     }
 
     /// `NotImplemented`, 501, which is how S3 responds to unknown headers.
-    pub fn not_implemented(what: &str) -> WireError {
+    pub(crate) fn not_implemented(what: &str) -> WireError {
         let message = format!(
             "A header, parameter or operation you provided implies functionality that is not implemented: {what}"
         );
@@ -89,11 +89,11 @@ impl WireError {
             .detail("MaxMessageLengthBytes", limit.to_string())
     }
 
-    pub fn malformed_xml() -> WireError {
+    pub(crate) fn malformed_xml() -> WireError {
         WireError::bad("MalformedXML", default_message("MalformedXML"))
     }
 
-    pub fn method_not_allowed() -> WireError {
+    pub(crate) fn method_not_allowed() -> WireError {
         let message = default_message("MethodNotAllowed");
         WireError::new("MethodNotAllowed", StatusCode::METHOD_NOT_ALLOWED, message)
     }

@@ -19,14 +19,14 @@ use crate::request_xml;
 
 const MAX_XML: usize = 1 << 20;
 /// The limit for anonymous requests, whose body is buffered before authorization.
-pub const MAX_UNSIGNED_XML: usize = 64 << 10;
+pub(crate) const MAX_UNSIGNED_XML: usize = 64 << 10;
 /// The body limit for DeleteObjects. 1000 keys of 1024 bytes need more than 1 MiB.
 const MAX_DELETE_XML: usize = 2 << 20;
 /// The body limit for CompleteMultipartUpload. 10000 parts with ETag and SHA-256 need more than 1
 /// MiB.
 const MAX_COMPLETE_XML: usize = 4 << 20;
 
-pub fn xml_limit(method: &Method, query: &[(String, String)]) -> usize {
+pub(crate) fn xml_limit(method: &Method, query: &[(String, String)]) -> usize {
     let has = |wanted: &str| query.iter().any(|(name, _)| name == wanted);
     match *method {
         Method::POST if has("delete") => MAX_DELETE_XML,

@@ -19,7 +19,7 @@ fn is_harmless(name: &str) -> bool {
 }
 
 /// Rejects a Version 2 request if unsigned parameters would select the operation.
-pub fn refuse_unsigned(query: &[(String, String)]) -> Result<(), WireError> {
+pub(crate) fn refuse_unsigned(query: &[(String, String)]) -> Result<(), WireError> {
     for (name, _) in query {
         let name = name.as_str();
         let is_signed = signature_v2::covers(name);
@@ -35,7 +35,7 @@ pub fn refuse_unsigned(query: &[(String, String)]) -> Result<(), WireError> {
 }
 
 /// Removes unknown parameters that Version 2 has not signed.
-pub fn drop_unsigned(query: &mut Vec<(String, String)>) {
+pub(crate) fn drop_unsigned(query: &mut Vec<(String, String)>) {
     query.retain(|(name, _)| signature_v2::covers(name) || is_harmless(name));
 }
 
@@ -45,7 +45,7 @@ pub fn drop_unsigned(query: &mut Vec<(String, String)>) {
 ///
 /// Drops checksums that Version 4 does not list, because SDKs put the checksum of an empty body
 /// into presigned upload URLs (aws-sdk-js-v3 #6994) and S3 ignores it.
-pub fn take_out_signature(
+pub(crate) fn take_out_signature(
     query: &mut Vec<(String, String)>,
     headers: &mut HeaderMap,
     version: Version,
@@ -96,7 +96,7 @@ pub fn take_out_signature(
 
 /// An empty `prefix` or `delimiter` does not affect a listing, but policies can match it:
 /// `"s3:prefix": ["", "home/"]`.
-pub fn empty_listing_keys(query: &[(String, String)]) -> Vec<(String, String)> {
+pub(crate) fn empty_listing_keys(query: &[(String, String)]) -> Vec<(String, String)> {
     let empty = query.iter().filter(|(_, value)| value.is_empty());
     let keys = empty.filter(|(name, _)| name == "prefix" || name == "delimiter");
     keys.cloned().collect()

@@ -19,7 +19,7 @@ use super::policies::PolicyTarget;
 use super::port::{Admin, MinioAdminError, Path};
 use super::{AdminQuery, AdminReply, read, users};
 
-pub const NO_SUCH_KEY: &str = "XMinioAdminNoSuchAccessKey";
+pub(crate) const NO_SUCH_KEY: &str = "XMinioAdminNoSuchAccessKey";
 
 /// The expiration listed for a key that never expires. Some versions of mc crash without one.
 const NEVER: &str = "1970-01-01T00:00:00Z";
@@ -306,7 +306,7 @@ async fn add_service_accounts(
 }
 
 /// Temporary keys are not in the directory.
-pub fn by_type(keys: JsonEntries) -> String {
+pub(crate) fn by_type(keys: JsonEntries) -> String {
     object([
         ("serviceAccounts", keys.into_array()),
         ("stsKeys", "[]".to_owned()),
@@ -314,7 +314,7 @@ pub fn by_type(keys: JsonEntries) -> String {
 }
 
 /// Lists the keys of the specified users, of all users, or of the caller.
-pub async fn list_by_user(
+pub(crate) async fn list_by_user(
     admin: &Admin,
     asked: &AdminQuery,
     source: UserSource,

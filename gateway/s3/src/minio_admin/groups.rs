@@ -11,7 +11,7 @@ use super::json_text::JsonEntries;
 use super::port::{Admin, MinioAdminError};
 use super::{AdminReply, read, users};
 
-pub const NO_SUCH_GROUP: &str = "XMinioAdminNoSuchGroup";
+pub(crate) const NO_SUCH_GROUP: &str = "XMinioAdminNoSuchGroup";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -22,12 +22,12 @@ impl JsonEntries {
         self.push(format_args!("{}:{value}", json!(name)))
     }
 
-    pub fn into_array(mut self) -> String {
+    pub(crate) fn into_array(mut self) -> String {
         self.0.insert(0, '[');
         self.0 + "]"
     }
 
-    pub fn into_object(mut self) -> String {
+    pub(crate) fn into_object(mut self) -> String {
         self.0.insert(0, '{');
         self.0 + "}"
     }

@@ -11,7 +11,7 @@ use super::policies::PolicyTarget;
 use super::port::{Admin, MinioAdminError};
 use super::{unavailable, users};
 
-pub const NEEDS_PROVIDER: &str =
+pub(crate) const NEEDS_PROVIDER: &str =
     "the tenant must have exactly one LDAP provider, or one named ldap";
 
 /// The users and groups that a call refers to.
@@ -77,7 +77,7 @@ impl Admin {
         }
     }
 
-    pub fn shown_name(&self, name: &str) -> String {
+    pub(crate) fn shown_name(&self, name: &str) -> String {
         if self.is_in_directory(name) {
             subject_of(name)
         } else if let (ROOT_USER, Some(root)) = (name, &self.root_name) {

@@ -23,7 +23,7 @@ use super::ldap::{NEEDS_PROVIDER, UserSource, create_if_missing};
 use super::port::{Admin, MinioAdminError, Path};
 use super::{AdminQuery, AdminReply, groups, read, users};
 
-pub const NO_SUCH_POLICY: &str = "XMinioAdminNoSuchPolicy";
+pub(crate) const NO_SUCH_POLICY: &str = "XMinioAdminNoSuchPolicy";
 
 /// MinIO's tools treat this code as success.
 const NOTHING_TO_DO: &str = "XMinioAdminPolicyChangeAlreadyApplied";
@@ -44,7 +44,7 @@ pub enum PolicyTarget<'a> {
 }
 
 impl PolicyTarget<'_> {
-    pub fn kind_and_name(&self) -> (&'static str, &str) {
+    pub(crate) fn kind_and_name(&self) -> (&'static str, &str) {
         match self {
             PolicyTarget::User(name) => ("user", name),
             PolicyTarget::Group(name) => ("group", name),
@@ -73,7 +73,7 @@ fn stored<'a>(admin: &'a Admin, name: &'a str) -> Result<&'a str, MinioAdminErro
 
 /// The stored names for an attachment to a user or group that `has` these. Repeating the attachment
 /// of a built-in policy that MinIO lacks is not an error.
-pub fn to_attach(
+pub(crate) fn to_attach(
     admin: &Admin,
     names: &[&str],
     has: &[String],
@@ -260,7 +260,7 @@ async fn change(
     Ok(())
 }
 
-pub async fn associate(
+pub(crate) async fn associate(
     admin: &Admin,
     text: &[u8],
     attach: bool,
@@ -369,7 +369,7 @@ pub async fn set(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioA
 }
 
 /// Which users and groups have which policies.
-pub async fn entities(
+pub(crate) async fn entities(
     admin: &Admin,
     asked: &AdminQuery,
     source: UserSource,

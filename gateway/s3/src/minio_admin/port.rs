@@ -66,12 +66,12 @@ impl MinioAdminError {
         MinioAdminError::new(StatusCode::BAD_REQUEST, "InvalidArgument", message)
     }
 
-    pub fn not_implemented(message: impl Into<String>) -> MinioAdminError {
+    pub(crate) fn not_implemented(message: impl Into<String>) -> MinioAdminError {
         MinioAdminError::new(StatusCode::NOT_IMPLEMENTED, "NotImplemented", message)
     }
 
     /// mc lists the caller's own keys only if listing all keys fails with exactly this message.
-    pub fn with_minio_denial(mut self) -> MinioAdminError {
+    pub(crate) fn with_minio_denial(mut self) -> MinioAdminError {
         if self.code == "AccessDenied" {
             "Access Denied.".clone_into(&mut self.message);
         }
@@ -197,7 +197,7 @@ impl Admin {
     }
 
     /// Passes the response field `field` of each page to `visit`, with the size of the page.
-    pub async fn each_page(
+    pub(crate) async fn each_page(
         &self,
         path: &Path,
         field: &str,
@@ -278,7 +278,7 @@ impl Path {
     }
 
     /// Lets a listing omit what the caller does not need.
-    pub fn with_hint(self, hint: ListHint) -> Path {
+    pub(crate) fn with_hint(self, hint: ListHint) -> Path {
         Path(self.0, hint)
     }
 

@@ -58,7 +58,7 @@ impl UsageLine {
     }
 }
 
-pub async fn data_usage(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
+pub(crate) async fn data_usage(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
     let tenant = UsageLine::of_tenant(admin).await?;
     let (mut details, mut sizes) = (JsonEntries::default(), JsonEntries::default());
     for (name, bucket) in tenant.by_bucket() {

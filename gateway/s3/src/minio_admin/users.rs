@@ -12,7 +12,7 @@ use super::json_text::JsonEntries;
 use super::port::{Admin, MinioAdminError};
 use super::{AdminReply, access_keys, policies, read};
 
-pub const NO_SUCH_USER: &str = "XMinioAdminNoSuchUser";
+pub(crate) const NO_SUCH_USER: &str = "XMinioAdminNoSuchUser";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -42,7 +42,7 @@ pub fn not_found(name: &str) -> MinioAdminError {
 }
 
 /// The last path segment of the request that gives a user or group this status.
-pub fn status_change(status: &str) -> Result<&'static str, MinioAdminError> {
+pub(crate) fn status_change(status: &str) -> Result<&'static str, MinioAdminError> {
     match status {
         "enabled" => Ok("enable"),
         "disabled" => Ok("disable"),

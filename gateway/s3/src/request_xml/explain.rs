@@ -101,7 +101,7 @@ fn missing_child(element: &Element<'_>, root: &str) -> Option<String> {
 }
 
 /// Describes a child that is not allowed in its parent.
-pub fn unknown_child(parent: &str, name: &str, allowed: &[&'static str]) -> Option<String> {
+pub(crate) fn unknown_child(parent: &str, name: &str, allowed: &[&'static str]) -> Option<String> {
     let checksum = name.strip_prefix("Checksum").and_then(Algorithm::by_name);
     if allowed.contains(&name) || (parent == "Part" && checksum.is_some()) {
         return None;

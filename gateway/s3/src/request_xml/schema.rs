@@ -24,7 +24,7 @@ pub fn canonical(name: &str) -> &str {
 
 /// The allowed children of each root element. CreateBucketConfiguration is not checked, because
 /// skipping one of its elements cannot cause a loss.
-pub fn children_of_root(root: &str) -> Option<Names> {
+pub(crate) fn children_of_root(root: &str) -> Option<Names> {
     let root = match root {
         "CompleteMultipartUpload" => return Some(&["Part"]),
         "TagResourceRequest" => return Some(&["Tags"]),
@@ -139,7 +139,7 @@ pub fn required(root: &str, name: &str) -> Names {
 }
 
 /// Children of which an element needs at least one.
-pub fn any_of(root: &str, name: &str) -> Names {
+pub(crate) fn any_of(root: &str, name: &str) -> Names {
     match (root, name) {
         (LIFECYCLE, "Rule") => &["Filter", "Prefix"],
         (LIFECYCLE, "And") => children(root, name),

@@ -32,7 +32,7 @@ impl Element<'_> {
     }
 
     /// How many elements of this name it contains, at any depth.
-    pub fn count_descendants(&self, name: &str) -> usize {
+    pub(crate) fn count_descendants(&self, name: &str) -> usize {
         let count = |child: &Self| usize::from(child.name == name) + child.count_descendants(name);
         self.children.iter().map(count).sum()
     }

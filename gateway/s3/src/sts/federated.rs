@@ -54,7 +54,7 @@ fn wire_error(error: SignInError, is_web: bool) -> WireError {
 }
 
 /// Returns the caller and the content of the response's result element.
-pub async fn assume_role(
+pub(crate) async fn assume_role(
     ctx: &OpContext,
     form: &StsForm<'_>,
     client: Option<IpAddr>,

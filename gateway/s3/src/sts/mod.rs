@@ -49,7 +49,7 @@ use super::xml::element;
 const MAX_BODY_BYTES: usize = 64 << 10;
 
 /// Whether this is an STS request. S3 has no POST without a bucket, so the two cannot be confused.
-pub fn is_sts(parts: &Parts, hosts: &Hosts) -> bool {
+pub(crate) fn is_sts(parts: &Parts, hosts: &Hosts) -> bool {
     let header = |name| {
         parts
             .headers
@@ -260,11 +260,11 @@ async fn run(ctx: &OpContext, who: &Principal, request: Request) -> Result<Strin
         xml.push_str("</AssumedRoleUser>");
         element(&mut xml, "PackedPolicySize", &made.packed.to_string());
     }
-    tell(&mut xml, &made);
+    write_credentials(&mut xml, &made);
     Ok(xml)
 }
 
-fn tell(xml: &mut String, made: &TemporaryCredentials) {
+fn write_credentials(xml: &mut String, made: &TemporaryCredentials) {
     xml.push_str("<Credentials>");
     element(xml, "AccessKeyId", &made.access_key);
     element(xml, "SecretAccessKey", made.secret_key.expose_secret());

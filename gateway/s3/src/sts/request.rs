@@ -153,7 +153,7 @@ impl StsForm<'_> {
     }
 
     /// The name in the role's ARN, which may be empty, and the session's name.
-    pub fn role_and_session(&self) -> Result<(&str, &str), WireError> {
+    pub(crate) fn role_and_session(&self) -> Result<(&str, &str), WireError> {
         let role = self
             .get("RoleArn")
             .and_then(|arn| arn.splitn(6, ':').nth(5))

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
-use minikv_admin::http::node_name::NodeName;
+use minikv_admin::node_name::NodeName;
 use minikv_base::env::host::resolve_own_name;
-use minikv_config::{ListenAddr, LoadedConfig, SettingOrigin};
+use minikv_config::{ListenAddr, ServerSettings, SettingOrigin};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AddressError {
@@ -19,7 +19,7 @@ pub enum AddressError {
 }
 
 /// Parses a node ID: `3`, or the 16 hex digits that `minikv status` shows.
-pub fn parse_node(text: &str) -> Result<u64, AddressError> {
+pub(crate) fn parse_node(text: &str) -> Result<u64, AddressError> {
     let digits = text.trim();
     let node = match digits.len() {
         16 => u64::from_str_radix(digits, 16).ok(),
@@ -40,7 +40,7 @@ pub fn parse_node_name(text: &str) -> Result<NodeName, AddressError> {
 }
 
 /// Checks only the syntax. Names are resolved on each connection.
-pub fn parse_address(text: &str) -> Result<String, AddressError> {
+pub(crate) fn parse_address(text: &str) -> Result<String, AddressError> {
     let wrong = || AddressError::Address(text.to_owned());
     let (host, port) = text.trim().rsplit_once(':').ok_or_else(wrong)?;
     let is_port = port.parse::<u16>().is_ok_and(|port| port > 0);
@@ -52,7 +52,7 @@ pub fn parse_address(text: &str) -> Result<String, AddressError> {
     }
 }
 
-pub fn parse_peer(text: &str) -> Result<(u64, String), AddressError> {
+pub(crate) fn parse_peer(text: &str) -> Result<(u64, String), AddressError> {
     let (node, address) = text
         .split_once('=')
         .ok_or_else(|| AddressError::Peer(text.to_owned()))?;
@@ -60,7 +60,7 @@ pub fn parse_peer(text: &str) -> Result<(u64, String), AddressError> {
 }
 
 /// The local address that this machine uses to reach `toward`. Sends nothing.
-pub fn own_address(toward: &str, port: u16) -> Option<String> {
+pub(crate) fn own_address(toward: &str, port: u16) -> Option<String> {
     let toward = match toward.to_socket_addrs() {
         Ok(mut found) => found.next()?,
         Err(_) => *resolve_own_name(toward)?.first()?,
@@ -78,7 +78,7 @@ pub fn own_address(toward: &str, port: u16) -> Option<String> {
 /// The address on which to listen for other nodes. Without `--rpc-addr` it is derived from the
 /// advertised address: a node that advertises a non-loopback address must be reachable from other
 /// machines.
-pub fn listen_addr(loaded: &LoadedConfig, address: &str) -> ListenAddr {
+pub(crate) fn listen_addr(loaded: &ServerSettings, address: &str) -> ListenAddr {
     let configured = loaded.config.rpc_addr;
     if loaded.origin("rpc-addr") != SettingOrigin::Default {
         return configured;

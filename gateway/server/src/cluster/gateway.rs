@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Weak;
 
 use minikv_base::jobs::{Job, JobError};
-use minikv_config::{Config, LoadedConfig};
+use minikv_config::{Config, ServerSettings};
 use minikv_net::{ClusterNetwork, JoinRequest, NodeKey};
 use minikv_node::{EngineKind, FsyncPolicy, Node, NodeOptions, Presence};
 use zeroize::Zeroizing;
@@ -36,7 +36,7 @@ fn invited(config: &Config) -> Result<JoinTarget, MemberError> {
 }
 
 /// Requests a certificate from the cluster.
-pub(super) async fn join(loaded: &LoadedConfig) -> Result<ClusterMember, MemberError> {
+pub(super) async fn join(loaded: &ServerSettings) -> Result<ClusterMember, MemberError> {
     let config = &loaded.config;
     let (invited, key) = (invited(config)?, NodeKey::generate());
     let peers = config.peers.iter().map(|peer| parse_peer(peer));

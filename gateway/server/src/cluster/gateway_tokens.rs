@@ -9,7 +9,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_admin::http::gateways::GatewayToken;
+use minikv_admin::gateways::GatewayToken;
 use minikv_base::jobs::{Job, JobError};
 use minikv_cluster::kv::{Kv, KvError};
 use minikv_node::{GatewayTokens, Node};

@@ -13,9 +13,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use minikv_admin::http::cluster::{Invitation, clock_error};
-use minikv_admin::http::gateways::{GatewayTokenError, GatewayTokenList, GatewayTokenService};
-use minikv_admin::http::node_name::{NodeName, NodeNameError};
+use minikv_admin::cluster::{Invitation, clock_error};
+use minikv_admin::gateways::{GatewayTokenError, GatewayTokenList, GatewayTokenService};
+use minikv_admin::node_name::{NodeName, NodeNameError};
 use minikv_base::env::clock;
 use minikv_base::ids::NodeId;
 use minikv_cluster::kv::KvError;
@@ -27,11 +27,11 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 use super::gateway_tokens::{self, TokensError};
-use super::initial::{MemberReport, NodeReport, seal_report};
+use super::initial::{MemberReport, NodeReport, seal};
 use super::token::{JoinRole, JoinToken, TokenError};
 
 /// Name of the secret in group 0: certificate and private key of the cluster's CA.
-pub const AUTHORITY: &str = "authority";
+pub(crate) const AUTHORITY: &str = "authority";
 
 /// How long a request waits for this node to become ready. Shorter than the time that a joining
 /// node waits for a response.
@@ -165,7 +165,7 @@ impl JoinHandler {
             listed: self.listed.get().copied(),
         });
         let root = node.kv().root_credentials().await?;
-        seal_report(&root.secret_key, question, &said).ok_or(JoinHandlerError::NotReady)
+        seal(&root.secret_key, question, &said).ok_or(JoinHandlerError::NotReady)
     }
 
     /// Creates an invitation for gateways. It lists all nodes, because a restarted gateway must be

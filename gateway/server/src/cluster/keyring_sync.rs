@@ -14,7 +14,6 @@
 //! * a protected ring in group 0 gets no key in plain text, and its protection changes only after a
 //!   node has decrypted every key in the new form.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +24,6 @@ use minikv_cluster::kv::{Kv, KvError, SharedSecret};
 use minikv_model::object::encryption::ring::{KeyRing, RingError};
 use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_service::ops::OpContext;
-use minikv_state::cluster_version::EXTERNAL_KMS;
 
 use crate::keyring::{self, KeyringError};
 use crate::kms::Kms;
@@ -120,15 +118,13 @@ pub(crate) async fn synchronize(
             ring.merge(own);
         }
         if shared.as_ref() != Some(&ring) {
-            if let Some(shared) = shared {
-                if let Err(why) = prepare(kv, kms, &shared, &mut ring).await {
-                    return Ok(Synchronized {
-                        ring: shared,
-                        postponed: Some(why),
-                    });
-                }
-            } else if ring.generation > 0 {
-                kv.require_version(EXTERNAL_KMS).await?;
+            if let Some(shared) = shared
+                && let Err(why) = prepare(kms, &shared, &mut ring).await
+            {
+                return Ok(Synchronized {
+                    ring: shared,
+                    postponed: Some(why),
+                });
             }
             if !write_row(kv, revision, &ring).await? {
                 continue;
@@ -145,19 +141,13 @@ pub(crate) async fn synchronize(
 }
 
 /// Makes `new` safe to store in place of `old`.
-async fn prepare(
-    kv: &Kv,
-    kms: &Kms,
-    old: &StoredRing,
-    new: &mut StoredRing,
-) -> Result<(), JobError> {
+async fn prepare(kms: &Kms, old: &StoredRing, new: &mut StoredRing) -> Result<(), JobError> {
     fn postponed(cause: impl std::fmt::Display) -> JobError {
         JobError::persistent(format!(
             "the cluster does not use this node's changed key ring yet: {cause}"
         ))
     }
     if new.generation != old.generation {
-        kv.require_version(EXTERNAL_KMS).await.map_err(postponed)?;
         kms.verify(new).await.map_err(postponed)?;
     }
     kms.apply_protection(new).await.map_err(postponed)
@@ -175,7 +165,7 @@ pub(crate) async fn protect_leftover(
     {
         let mut new = old.clone();
         new.adopt_protection(used);
-        prepare(kv, kms, &old, &mut new).await?;
+        prepare(kms, &old, &mut new).await?;
         write_row(kv, revision, &new).await?;
     }
     Ok(())
@@ -211,12 +201,7 @@ fn job_error(error: SharedRingError) -> JobError {
 }
 
 /// Keeps the file, group 0 and the running server in sync. `data_dir` is `None` for a gateway.
-pub async fn follow(kv: Kv, data_dir: Option<PathBuf>, ops: OpContext, used: KeyRing) {
-    follow_in(kv, data_dir.map(DiskPath::from), ops, used, Arc::default()).await;
-}
-
-/// Like [`follow`], but on any disk, and unlocks the keys once the KMS is available.
-pub(crate) async fn follow_in(
+pub(crate) async fn follow(
     kv: Kv,
     data_dir: Option<DiskPath>,
     ops: OpContext,

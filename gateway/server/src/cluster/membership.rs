@@ -20,13 +20,11 @@
 
 use std::time::Duration;
 
-use minikv_admin::http::node_name::NodeName;
+use minikv_admin::node_name::NodeName;
 use minikv_base::env::disk::DiskPath;
 use minikv_base::env::random;
-use minikv_config::{Config, Fsync, ListenAddr, LoadedConfig, Secret, ServerRole};
-use minikv_net::{
-    Authority, JoinError, JoinReply, JoinRequest, NetError, NodeKey, ask_to_join_in_place_of,
-};
+use minikv_config::{Config, Fsync, ListenAddr, Secret, ServerRole, ServerSettings};
+use minikv_net::{Authority, JoinError, JoinReply, JoinRequest, NetError, NodeKey, ask_to_join};
 use minikv_node::{
     Cluster, ClusterVersion, Founders, Joining, Presence, StartError, StoredNode, lock, stored_node,
 };
@@ -39,12 +37,16 @@ use super::gateway;
 use super::initial::{self, BootstrapDecision, InitialError, Port};
 use super::member_file::{self, MemberFile, blocks};
 use super::token::{JoinRole, JoinToken, TokenError, parse_join};
+use crate::atomic_file;
 use crate::drives::{self, MissingDataDir};
 use crate::tls::renew;
 
 /// How long to keep trying to join. The other nodes might still be starting.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// An empty file that exists from when an existing store gets a CA until it has started with it.
+pub(super) const FOUNDING: &str = "founding.unfinished";
 
 /// Why a server cannot start as a cluster node.
 #[derive(Debug, thiserror::Error)]
@@ -143,15 +145,7 @@ fn unusable(dir: &DiskPath) -> impl FnOnce(std::io::Error) -> MemberError {
 /// Returns `None` for a standalone server. `port` is used to poll other machines that start at the
 /// same time.
 pub async fn of(
-    loaded: &LoadedConfig,
-    port: &Port<'_>,
-) -> Result<Option<ClusterMember>, MemberError> {
-    of_in(loaded, port, &DiskPath::from(&loaded.config.data_dir)).await
-}
-
-/// Like [`of`], but with the data directory on any disk.
-pub(crate) async fn of_in(
-    loaded: &LoadedConfig,
+    loaded: &ServerSettings,
     port: &Port<'_>,
     dir: &DiskPath,
 ) -> Result<Option<ClusterMember>, MemberError> {
@@ -179,7 +173,7 @@ pub(crate) async fn of_in(
     let is_new = stored.is_none() && !file.as_ref().is_some_and(MemberFile::is_member);
     let mut max_initial_version = None;
     if is_new && join.expose().is_empty() && !config.initial_nodes.is_empty() {
-        let (met, version) = initial::meet_with_version(config, &presence.address, port).await?;
+        let (met, version) = initial::meet(config, &presence.address, port).await?;
         match met {
             BootstrapDecision::Begin => max_initial_version = version,
             BootstrapDecision::Join {
@@ -273,16 +267,8 @@ fn check_cluster(
 
 /// The cluster membership recorded in a store, regardless of the settings. `None` for a standalone
 /// store. Changes nothing.
-pub fn stored(
-    loaded: &LoadedConfig,
-    node: &StoredNode,
-) -> Result<Option<ClusterMember>, MemberError> {
-    stored_in(loaded, node, &DiskPath::from(&loaded.config.data_dir))
-}
-
-/// Like [`stored`], but with the data directory on any disk.
-pub(crate) fn stored_in(
-    loaded: &LoadedConfig,
+pub(crate) fn stored(
+    loaded: &ServerSettings,
     node: &StoredNode,
     dir: &DiskPath,
 ) -> Result<Option<ClusterMember>, MemberError> {
@@ -293,7 +279,7 @@ pub(crate) fn stored_in(
 
 /// Resumes as the node recorded on the disk.
 fn resume(
-    loaded: &LoadedConfig,
+    loaded: &ServerSettings,
     node: &StoredNode,
     file: MemberFile,
     presence: Presence,
@@ -335,7 +321,7 @@ fn founder(cluster: u128, node: u64) -> Cluster {
 
 /// Makes the store in this directory, or a new one, the first node of a cluster.
 fn found(
-    loaded: &LoadedConfig,
+    loaded: &ServerSettings,
     dir: &DiskPath,
     stored: Option<&StoredNode>,
     presence: Presence,
@@ -359,6 +345,9 @@ fn found(
         authority: authority.certificate_pem().to_owned(),
         authority_key: Zeroizing::new(authority_key.unwrap_or_default().to_owned()),
     };
+    if stored.is_some() {
+        atomic_file::write(dir.join(FOUNDING), b"", 0o600).map_err(unusable(dir))?;
+    }
     keep(&file, dir)?;
     Ok(ClusterMember {
         file,
@@ -436,8 +425,7 @@ impl JoinTarget {
             let mut failed = None;
             for address in &self.addresses {
                 let fingerprint = &self.token.fingerprint;
-                match ask_to_join_in_place_of(address, fingerprint, key, asked.clone(), host).await
-                {
+                match ask_to_join(address, fingerprint, key, asked.clone(), host).await {
                     Ok(joined) => return Ok(joined),
                     Err(cause) => {
                         let may_change = matches!(cause, JoinError::Unreachable { .. });
@@ -463,7 +451,7 @@ impl JoinTarget {
 /// Requests a node ID from the cluster.
 async fn join_with(
     join: &str,
-    loaded: &LoadedConfig,
+    loaded: &ServerSettings,
     dir: &DiskPath,
     file: Option<MemberFile>,
     presence: Presence,
@@ -526,7 +514,7 @@ pub(super) fn admitted(
     joined: JoinReply,
     key: &NodeKey,
     presence: Presence,
-    loaded: &LoadedConfig,
+    loaded: &ServerSettings,
 ) -> ClusterMember {
     let mut peers = presence.peers;
     for (node, address) in joined.peers {
@@ -582,6 +570,7 @@ mod tests {
     use minikv_config::{Environment, load};
     use minikv_net::JoinAdmission;
     use minikv_node::{Node, NodeOptions};
+    use std::sync::Arc;
 
     use super::*;
     use crate::cluster::ClusterNode;
@@ -598,11 +587,8 @@ mod tests {
             listener: &listener,
             tls: None,
         };
-        of(
-            &load(&ConfigArguments::default(), &environment).unwrap(),
-            &port,
-        )
-        .await
+        let loaded = load(&ConfigArguments::default(), &environment).unwrap();
+        of(&loaded, &port, &DiskPath::from(&loaded.config.data_dir)).await
     }
 
     const ADVERTISED: [(&str, &str); 1] = [("MINIKV_ADVERTISE_ADDR", "db-1.example:9102")];
@@ -619,7 +605,9 @@ mod tests {
         let cluster = ClusterNode::start(member, Some(listener)).unwrap();
         let mut options = NodeOptions::new(dir.path());
         cluster.set(&mut options);
-        let node = Node::start(cluster.env(), options).await.unwrap();
+        let node = Node::start(cluster.env(Arc::new(RealDisk)), options)
+            .await
+            .unwrap();
         node.shutdown(Duration::from_secs(10)).await;
         cluster.network.stop().await;
         drop((node, cluster));
@@ -645,12 +633,14 @@ mod tests {
         let cluster = ClusterNode::start(member, Some(listener)).unwrap();
         let mut options = NodeOptions::new(dir.path());
         cluster.set(&mut options);
-        let node = Node::start(cluster.env(), options).await.unwrap();
+        let node = Node::start(cluster.env(Arc::new(RealDisk)), options)
+            .await
+            .unwrap();
         let config = Config {
             data_dir: dir.path().to_owned(),
             ..Config::default()
         };
-        cluster.open(&node, &config);
+        cluster.open(&node, &config, dir.path().into());
         let secret = cluster.desk.invitation().await.unwrap().token;
         let asked = |clock_ahead_ms| JoinRequest {
             secret: secret.clone(),

@@ -13,7 +13,7 @@
 //!   removed       what a removed node says, and when a new pod may reuse its volumes
 //! ```
 //! Elsewhere: connections between nodes (the `minikv-net` package), all replicated state
-//! (`minikv_core`).
+//! (`minikv_cluster`).
 
 pub mod address;
 pub mod gateway;
@@ -37,8 +37,8 @@ use futures::TryFutureExt;
 use join_handler::{AUTHORITY, JoinHandler, JoinHandlerError};
 use member_file::MemberFile;
 use membership::ClusterMember;
-use minikv_admin::http::cluster::ClusterView;
-use minikv_base::env::disk::{Disk, DiskPath, MemoryDisk, RealDisk};
+use minikv_admin::cluster::ClusterView;
+use minikv_base::env::disk::{Disk, DiskPath, MemoryDisk};
 use minikv_base::env::{Env, clock};
 use minikv_base::ids::NodeId;
 use minikv_base::jobs::{Job, JobError};
@@ -90,12 +90,7 @@ impl ClusterNode {
         })
     }
 
-    pub fn env(&self) -> Env {
-        self.env_on(Arc::new(RealDisk))
-    }
-
-    /// Like `env`, but a node uses `disk`.
-    pub(crate) fn env_on(&self, disk: Arc<dyn Disk>) -> Env {
+    pub fn env(&self, disk: Arc<dyn Disk>) -> Env {
         let disk: Arc<dyn Disk> = match self.is_gateway() {
             true => Arc::new(MemoryDisk::default()),
             false => disk,
@@ -146,15 +141,31 @@ impl ClusterNode {
     }
 
     /// Fails if this node believes that it is alone, but was dialed by a node of its cluster while it
-    /// started. A disk that predates the cluster has a new CA, so the two cannot talk.
-    pub(crate) fn check_is_not_old_copy(&self, node: &Node) -> Result<(), ServeError> {
-        match self.network.unverified_member() {
+    /// started. A caller that cannot be verified counts only while an existing store founds a cluster:
+    /// a disk that predates the real cluster has a new CA then.
+    pub(crate) fn check_is_not_old_copy(
+        &self,
+        node: &Node,
+        data_dir: &DiskPath,
+    ) -> Result<(), ServeError> {
+        let marker = data_dir.join(membership::FOUNDING);
+        let failed = |cause| membership::MemberError::File {
+            path: marker.display().to_string(),
+            cause,
+        };
+        let is_founding = !self.is_gateway() && marker.try_exists().map_err(failed)?;
+        let callers = self.network.rejected_callers();
+        match callers
+            .certified
+            .or(callers.unverified.filter(|_| is_founding))
+        {
             Some((other, address)) if node.other_nodes().is_empty() => {
                 Err(ServeError::Refused(format!(
                     "node {} is refused: it knows no other nodes, but node {other} of its cluster is calling it from {address}. Its disk was probably restored to a time before the cluster was formed. Start with an empty directory instead: `minikv server --join TOKEN@HOST:9002 --replace {0}`. To abandon that cluster and continue from this disk, stop its other nodes first",
                     node.id()
                 )))
             }
+            _ if is_founding => Ok(marker.disk.remove(&marker.path).map_err(failed)?),
             _ => Ok(()),
         }
     }
@@ -164,12 +175,7 @@ impl ClusterNode {
     }
 
     /// Call this once the store is open. Starts admitting new nodes and renewing certificates.
-    pub fn open(&self, node: &Arc<Node>, config: &Config) {
-        self.open_in(node, config, DiskPath::from(&config.data_dir));
-    }
-
-    /// Like `open`, but with the data directory on any disk.
-    pub(crate) fn open_in(&self, node: &Arc<Node>, config: &Config, data_dir: DiskPath) {
+    pub(crate) fn open(&self, node: &Arc<Node>, config: &Config, data_dir: DiskPath) {
         report_certificate(node, &self.member.file.certificate);
         let renewal = node.kv().jobs().register("node-certificate");
         if self.is_gateway() {

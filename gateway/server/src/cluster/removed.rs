@@ -15,10 +15,10 @@ use std::io::{self, ErrorKind};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use minikv_admin::http::cluster::{ClusterStatus, GroupLine};
-use minikv_admin::http::drives::DriveList;
+use minikv_admin::cluster::{ClusterStatus, GroupLine};
+use minikv_admin::drives::DriveList;
 use minikv_base::env::disk::{DiskPath, RealDisk, remove_all};
-use minikv_config::{Config, LoadedConfig};
+use minikv_config::{Config, ServerSettings};
 use minikv_node::{StoredNode, lock, stored_node};
 use minikv_storage::drive::{self, DriveContents};
 
@@ -49,8 +49,7 @@ fn pod_uid(config: &Config) -> Option<String> {
     uid.filter(|uid| !uid.is_empty() && !config.initial_nodes.is_empty())
 }
 
-/// How the core and the network begin to report a removal.
-pub(crate) fn statement(node: u64) -> String {
+fn statement(node: u64) -> String {
     format!("node {node} was removed from the cluster")
 }
 
@@ -75,7 +74,7 @@ pub(crate) fn record_pod(config: &Config, dir: &DiskPath) {
 
 /// Empties the volumes of a removed node if this is a pod of a scale-up.
 pub(crate) async fn reuse_volumes(
-    loaded: &LoadedConfig,
+    loaded: &ServerSettings,
     dir: &DiskPath,
     is_https: bool,
 ) -> Result<(), ServeError> {
@@ -159,7 +158,7 @@ fn is_complete_without(group: &GroupLine, removed: u64, is_up: impl Fn(u64) -> b
 }
 
 async fn erase(
-    loaded: &LoadedConfig,
+    loaded: &ServerSettings,
     dir: &DiskPath,
     node: &StoredNode,
     probe: &PeerProbe<'_>,

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use minikv_admin::http::health::Probes;
+use minikv_admin::health::Probes;
 use minikv_node::{CheckedOverview, GroupOverview, MemberRole};
 
 use super::initial::ProbeError;

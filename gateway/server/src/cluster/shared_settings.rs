@@ -38,13 +38,13 @@ struct SharedSettings {
 }
 
 pub(crate) async fn follow(store: &OpenStore<'_>, ops: &OpContext) {
-    let (kv, added) = (store.node.kv(), &store.loaded.added);
+    let (kv, config) = (store.node.kv(), &store.loaded.config);
     let shared = Arc::new(SharedSettings {
         kv: kv.clone(),
         node: Arc::downgrade(&store.node),
         ops: ops.clone(),
         id: store.files().map(|_| store.node.id()),
-        own: [added.auto_encryption, added.strip_leading_slashes],
+        own: [config.auto_encryption, config.strip_leading_slashes],
         read_at: Mutex::default(),
     });
     // Deleting data from a full disk needs a running server.

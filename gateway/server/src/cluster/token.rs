@@ -20,7 +20,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use minikv_config::Secret;
 use sha2::Sha256;
 
-pub const VALID_SECONDS: u64 = 24 * 3600;
+pub(crate) const VALID_SECONDS: u64 = 24 * 3600;
 
 const BODY: usize = 16 + 32 + 8;
 const LEN: usize = BODY + 32;
@@ -179,7 +179,7 @@ impl FromStr for JoinToken {
 }
 
 /// Parses the `join` setting into a token and node addresses.
-pub fn parse_join(text: &str) -> Result<(JoinToken, Vec<String>), TokenError> {
+pub(crate) fn parse_join(text: &str) -> Result<(JoinToken, Vec<String>), TokenError> {
     let (token, addresses) = text.trim().split_once('@').ok_or(TokenError::Form)?;
     let addresses = addresses.split(',').map(str::trim);
     let addresses: Vec<String> = addresses

@@ -14,12 +14,12 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::Query;
 use http::{Method, Request, Response, StatusCode};
-use minikv_admin::http::access::Gate;
-use minikv_admin::http::bearer::Tokens;
-use minikv_admin::http::cluster::{ClusterStatus, StatusOptions};
-use minikv_admin::http::guard;
-use minikv_admin::http::health::{Probes, STORE_HEADER, store_tag};
-use minikv_admin::http::recover;
+use minikv_admin::access::Gate;
+use minikv_admin::bearer::Tokens;
+use minikv_admin::cluster::{ClusterStatus, StatusOptions};
+use minikv_admin::guard;
+use minikv_admin::health::{Probes, STORE_HEADER, store_tag};
+use minikv_admin::recover;
 use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::{Credentials, KvError};
 use minikv_config::Config;
@@ -79,7 +79,7 @@ impl Handler for Waiting {
             let node = self.probes.node();
             return match node.overview().await {
                 Ok(overview) if !overview.quorum => {
-                    minikv_admin::http::answer(&ClusterStatus::of(node, &[], overview))
+                    minikv_admin::answer(&ClusterStatus::of(node, &[], overview))
                 }
                 // With a quorum the real server takes over in a moment. Until then this node must not look ready.
                 _ => unavailable(),
@@ -135,24 +135,7 @@ fn twin(listener: TcpListener) -> io::Result<(TcpListener, TcpListener)> {
 
 /// Reads the root credentials as soon as a majority responds. Until then, `Waiting` serves both
 /// ports.
-pub async fn for_majority(
-    probes: &Probes,
-    ports: [TcpListener; 2],
-    config: &Config,
-    tls: Option<Tls>,
-) -> io::Result<([TcpListener; 2], Credentials)> {
-    for_majority_in(
-        probes,
-        ports,
-        config,
-        &DiskPath::from(&config.data_dir),
-        tls,
-    )
-    .await
-}
-
-/// Like [`for_majority`], but with the data directory on any disk.
-pub(crate) async fn for_majority_in(
+pub(crate) async fn for_majority(
     probes: &Probes,
     ports: [TcpListener; 2],
     config: &Config,

@@ -14,7 +14,6 @@ use minikv_base::jobs::JobError;
 use minikv_cluster::kv::Kv;
 use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_service::ops::{OpContext, stored_secrets};
-use minikv_state::cluster_version::EXTERNAL_KMS;
 
 use super::{Kms, KmsError, RETRY_INTERVAL, VaultError};
 use crate::cluster::keyring_sync;
@@ -109,7 +108,6 @@ impl KmsJob {
             return Ok(());
         };
         if self.clean_searches < CLEAN_SEARCHES {
-            self.kv.require_version(EXTERNAL_KMS).await?;
             let secrets = stored_secrets::delegate_all(&self.kv, &self.ops.ring()).await?;
             keyring_sync::protect_leftover(&self.kv, &self.kms, ring).await?;
             if secrets == 0 {

@@ -11,7 +11,6 @@ mod restart;
 mod tests;
 
 use std::io;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,12 +121,9 @@ impl Vault {
                 error.to_string(),
             )
         })?;
-        let is_local = url.host() == "localhost"
-            || url.host().parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        if !url.is_https() && !is_local {
-            tracing::warn!(
-                "{VAULT_ADDR_NAMES} does not use https, so master keys cross the network in plain text"
-            );
+        if url.is_exposed() && !settings.allow_plaintext {
+            let why = "it does not use TLS, so master keys and Vault's token would cross the network in plain text; use https://, or set vault-allow-plaintext";
+            return Err(invalid(VAULT_ADDR, settings.address_origin.clone(), why));
         }
         Ok(Vault {
             client: new_client(&settings, url)?.into(),
@@ -178,7 +174,7 @@ impl Vault {
 
     /// Renews the token if half of its lifetime has passed. A failure is only logged: if the token
     /// expires and no login replaces it, the next request reports that.
-    pub async fn renew_token(&self) {
+    pub(crate) async fn renew_token(&self) {
         let mut session = self.session.lock().await;
         let is_due = |session: &&mut Session| session.renew_at.is_some_and(|at| at <= clock::now());
         let Some(session) = session.as_mut().filter(is_due) else {

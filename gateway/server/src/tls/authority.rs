@@ -48,7 +48,7 @@ const MAX_INTERFACE_ADDRESSES: usize = 1_000;
 /// 2026-01-01. The CA's lifetime counts from this date if the clock shows an earlier one.
 const EARLIEST_CA: u64 = 1_767_225_600;
 /// The lifetime of a server certificate. Browsers reject certificates that are valid for longer.
-pub const LEAF_DAYS: u64 = 397;
+pub(crate) const LEAF_DAYS: u64 = 397;
 
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
@@ -155,7 +155,7 @@ impl Authority {
     }
 
     /// Generates a key, and a certificate for these names and addresses.
-    pub fn issue(&self, names: &[String], now: u64) -> Result<CertifiedKey, AuthorityError> {
+    pub(crate) fn issue(&self, names: &[String], now: u64) -> Result<CertifiedKey, AuthorityError> {
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name = named("minikv server");
         valid_for(&mut params, now, LEAF_DAYS);

@@ -164,12 +164,7 @@ impl WatchedCertificate {
     }
 
     /// Runs until the server drains.
-    pub async fn keep_fresh(self, stop: Stop) {
-        self.keep_fresh_as_job(stop, Jobs::default()).await;
-    }
-
-    /// Like `keep_fresh`, and reports an unusable certificate to `jobs`.
-    pub(crate) async fn keep_fresh_as_job(self, stop: Stop, jobs: Jobs) {
+    pub(crate) async fn keep_fresh(self, stop: Stop, jobs: Jobs) {
         self.check(CHECK_INTERVAL, stop, jobs.register("tls-certificate"))
             .await;
     }

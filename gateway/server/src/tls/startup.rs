@@ -22,7 +22,7 @@ pub(crate) struct Certificate {
 }
 
 impl Certificate {
-    pub fn from_files(config: &Config) -> Result<Certificate, SourceError> {
+    pub(crate) fn from_files(config: &Config) -> Result<Certificate, SourceError> {
         let (Some(cert), Some(key)) = (config.tls_cert.clone(), config.tls_key.clone()) else {
             return Ok(Certificate::default());
         };
@@ -35,7 +35,7 @@ impl Certificate {
 
     /// Applies `--tls auto`. The caller must hold the lock of the data directory, so that two
     /// servers cannot each create a CA.
-    pub fn or_local_authority(
+    pub(crate) fn or_local_authority(
         self,
         config: &Config,
         data_dir: &DiskPath,
@@ -64,9 +64,9 @@ impl Certificate {
     }
 
     /// Renews or reloads the certificate in the background.
-    pub fn keep_fresh(self, stop: Stop, jobs: &Jobs) {
+    pub(crate) fn keep_fresh(self, stop: Stop, jobs: &Jobs) {
         if let Some(watched) = self.watched {
-            tokio::spawn(watched.keep_fresh_as_job(stop, jobs.clone()));
+            tokio::spawn(watched.keep_fresh(stop, jobs.clone()));
         }
     }
 }

@@ -38,7 +38,7 @@ impl Guesses {
         self.0.get(who).is_none_or(|until| *until <= limit)
     }
 
-    pub fn record_failure(&mut self, who: Guesser, now: Instant) {
+    pub(crate) fn record_failure(&mut self, who: Guesser, now: Instant) {
         let until = self.0.entry(who).or_insert(now);
         *until = now.max(*until) + PAUSE;
         if self.0.len() > MAX_ENTRIES {

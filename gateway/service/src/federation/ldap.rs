@@ -469,7 +469,7 @@ impl LdapConnection<'_> {
     }
 
     /// What the directory now says about a known user. `None` if it could no longer sign in.
-    pub async fn look_up(
+    pub(crate) async fn look_up(
         &mut self,
         subject: &str,
         known: &External,

@@ -374,7 +374,7 @@ impl OidcClient {
     }
 
     /// Exchanges the authorization code for a token, and verifies that.
-    pub async fn redeem(
+    pub(crate) async fn redeem(
         &self,
         flow: &AuthorizationFlow,
         response: &AuthorizationResponse,

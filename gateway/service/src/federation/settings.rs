@@ -4,6 +4,7 @@ use minikv_config::provider::{
     LdapSettings, OidcSettings, ProviderDefinition, ProviderProtocol, ProviderSettings,
 };
 use minikv_config::users::is_word;
+use minikv_model::object::network::host_and_port;
 
 use super::{claims, ldap};
 use crate::outbound::address::TargetUrl;
@@ -123,15 +124,7 @@ pub(super) fn ldap_address(text: &str) -> Result<TargetUrl, String> {
         Some(("ldap", rest)) => (389, rest),
         _ => return Err(invalid()),
     };
-    let authority: http::uri::Authority =
-        rest.trim_end_matches('/').parse().map_err(|_| invalid())?;
-    let (host, port) = (authority.host(), authority.port_u16());
-    if host.is_empty() || rest.contains('@') || (port.is_none() && authority.as_str() != host) {
-        return Err(invalid());
-    }
-    Ok(TargetUrl::origin(
-        false,
-        host.trim_matches(['[', ']']),
-        port.unwrap_or(default_port),
-    ))
+    let (host, port) =
+        host_and_port(rest.trim_end_matches('/'), default_port).ok_or_else(invalid)?;
+    Ok(TargetUrl::origin(false, &host, port))
 }

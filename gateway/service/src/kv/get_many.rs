@@ -29,7 +29,7 @@ pub struct GetManyError {
 
 /// Returns items in the order of `names`, with `None` for missing keys. `most` limits the total
 /// size of the values; values that do not fit are omitted.
-pub async fn several(
+pub async fn get_many(
     ctx: &OpContext,
     caller: &Caller,
     names: Vec<KeyName>,

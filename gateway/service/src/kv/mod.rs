@@ -28,10 +28,10 @@ mod write;
 
 pub use default_bucket::{default_bucket, ensure_default_bucket};
 pub use error::{CurrentKeyState, KvCallError, KvErrorKind};
-pub use get_many::{GetManyError, MAX_KEYS, several};
+pub use get_many::{GetManyError, MAX_KEYS, get_many};
 pub use name::KeyName;
 pub use range::{KvItem, Page, Range, range};
-pub use read::{Get, KvMetadata, KvValue, get, get_with_ttl, head, head_with_ttl};
+pub use read::{Get, KvMetadata, KvValue, get, head};
 pub use transact::{
     Check, KvMutation, KvTransactionError, KvWriteResult, MAX_BATCH, Write, batch, transact,
 };

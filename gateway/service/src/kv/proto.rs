@@ -1,7 +1,6 @@
 //! Converts keys and watch events to protobuf messages.
 //!
-//! These conversions are part of the public API, and Rust requires them to be in the crate that
-//! defines one of the two types.
+//! Rust requires these conversions to be in the crate that defines one of the two types.
 
 use minikv_model::object::etag::hex;
 use minikv_proto::kv::event::Kind;

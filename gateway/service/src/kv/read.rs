@@ -93,12 +93,8 @@ impl KvValue {
     }
 }
 
-pub async fn get(ctx: &OpContext, caller: &Caller, get: Get) -> Result<KvValue, KvCallError> {
-    Ok(get_with_ttl(ctx, caller, get).await?.0)
-}
-
 /// The caller counts the read (`Meter`), because only it knows how much of the value is sent.
-pub async fn get_with_ttl(
+pub async fn get(
     ctx: &OpContext,
     caller: &Caller,
     get: Get,
@@ -111,12 +107,8 @@ pub async fn get_with_ttl(
     }
 }
 
-/// As `get`, without the bytes.
-pub async fn head(ctx: &OpContext, caller: &Caller, get: Get) -> Result<KvMetadata, KvCallError> {
-    Ok(head_with_ttl(ctx, caller, get).await?.0)
-}
-
-pub async fn head_with_ttl(
+/// Like `get`, without the bytes.
+pub async fn head(
     ctx: &OpContext,
     caller: &Caller,
     get: Get,
@@ -128,7 +120,7 @@ pub async fn head_with_ttl(
             ctx.meter().count(caller, TrafficCounts::read(0));
             Ok((KvMetadata::of(head.reply), ttl))
         }
-        Err(error) => Err(refused(ctx, caller, &name, error.into()).await),
+        Err(error) => Err(refused(ctx, caller, &name, error).await),
     }
 }
 

@@ -144,11 +144,11 @@ pub async fn put(ctx: &OpContext, caller: &Caller, mut put: Put) -> Result<Revis
         }
         false => (payload, None),
     };
-    let written = ops::put_object(ctx, caller, put.call_with(payload)).await;
+    let written = ops::put_object(ctx, caller, put.call_with(payload), None).await;
     let written = match (written, loan.as_ref().and_then(Loan::take)) {
         (Err(OpError::NoSuchBucket { .. }), Some(payload)) => {
             Box::pin(create_kv(ctx, caller)).await?;
-            Box::pin(ops::put_object(ctx, caller, put.call_with(payload))).await
+            Box::pin(ops::put_object(ctx, caller, put.call_with(payload), None)).await
         }
         (written, _) => written,
     };
@@ -213,7 +213,7 @@ pub async fn delete(
         conditions: delete.replaces.conditions(),
         ..DeleteObject::default()
     };
-    match ops::delete_object(ctx, caller, call).await {
+    match ops::delete_object(ctx, caller, call, None).await {
         Ok(reply) => {
             count(ctx, caller, &delete.name, TrafficCounts::write(0));
             Ok(reply.revision)

@@ -15,7 +15,6 @@ use crate::ops::delete_object::delete_one;
 use crate::ops::error::while_replaced;
 use crate::ops::get_object::read;
 use crate::ops::head_object::permit_in;
-use crate::ops::imported::without_import;
 use crate::ops::plain_values::{self, Lookups, PlainPut, PlainValues};
 use crate::ops::put_object::put_in;
 use crate::ops::version::VersionAccess;
@@ -108,7 +107,7 @@ impl<'a> Batch<'a> {
 
     /// Commits those of these puts that need nothing special, and returns their positions and results.
     /// The keys must differ.
-    pub async fn put_plain(
+    pub(crate) async fn put_plain(
         &self,
         bucket: &str,
         puts: &[(usize, PlainPut<'_>)],
@@ -120,7 +119,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Reads these buckets and keys, if none of them needs anything special.
-    pub async fn get_plain(&self, names: Vec<(&str, &str)>, max_bytes: u64) -> PlainValues {
+    pub(crate) async fn get_plain(&self, names: Vec<(&str, &str)>, max_bytes: u64) -> PlainValues {
         let keys = names
             .into_iter()
             .map(|(bucket, key)| Some((self.buckets.get(bucket)?, key)));
@@ -147,7 +146,7 @@ impl<'a> Batch<'a> {
 
     /// Authorizes the reads, and looks up their versions with one read of each group, unless
     /// `get_plain` has looked up those of all requests.
-    pub async fn prepare_gets(
+    pub(crate) async fn prepare_gets(
         &'a self,
         requests: &'a [GetObject],
         known: Option<Lookups>,
@@ -198,6 +197,8 @@ impl PreparedGet<'_> {
             return Box::pin(get_object(ctx, caller, request.clone())).await;
         };
         let mut known = Some(Box::new(access.accept(found)?));
-        without_import(while_replaced(|| read(ctx, &access, request, known.take())).await)
+        Ok(while_replaced(|| read(ctx, &access, request, known.take()))
+            .await?
+            .reply)
     }
 }

@@ -28,6 +28,7 @@ async fn fill(world: &World, keys: usize, versions: usize) {
             &world.ctx,
             &world.who,
             put("other", &(number % keys).to_string(), 3),
+            None,
         )
     });
     futures::future::try_join_all(puts).await.unwrap();
@@ -133,8 +134,8 @@ async fn forced_delete_removes_all_versions_but_respects_object_lock() {
     };
     let crc = minikv_model::object::checksum::Algorithm::Crc64Nvme;
     held.payload.claims.checksum = Some((crc, crc.of(b"aaa")));
-    put_object(ctx, who, held).await.unwrap();
-    put_object(ctx, who, put("locked", "evidence", 5))
+    put_object(ctx, who, held, None).await.unwrap();
+    put_object(ctx, who, put("locked", "evidence", 5), None)
         .await
         .unwrap();
     let error = force_delete(&world, "locked")
@@ -175,7 +176,9 @@ async fn read_with_a_cached_bucket_follows_every_change() {
         ..CreateBucketCall::default()
     };
     create_bucket(ctx, who, create).await.unwrap();
-    put_object(ctx, who, put("other", "0", 5)).await.unwrap();
+    put_object(ctx, who, put("other", "0", 5), None)
+        .await
+        .unwrap();
     assert_eq!(size(who).await.unwrap(), 5);
     put_bucket_versioning(ctx, who, &bucket, Versioning::Enabled)
         .await
@@ -240,7 +243,7 @@ async fn batch_stores_and_reads_what_single_calls_do() {
         assert!(stored.iter().all(|one| one.new == stored[0].new), "{len}");
 
         names.insert(0, KeyName::parse("other/absent").unwrap());
-        let items = kv::several(ctx, who, names.clone(), u64::MAX)
+        let items = kv::get_many(ctx, who, names.clone(), u64::MAX)
             .await
             .unwrap();
         assert!(items[0].is_none());
@@ -248,7 +251,7 @@ async fn batch_stores_and_reads_what_single_calls_do() {
             assert_eq!(item.revision, version.revision());
             assert_eq!(item.value.as_deref(), Some(&vec![b'v'; len][..]));
         }
-        let items = kv::several(ctx, who, names, 3 * len as u64).await.unwrap();
+        let items = kv::get_many(ctx, who, names, 3 * len as u64).await.unwrap();
         let values = items.iter().flatten().filter(|item| item.value.is_some());
         assert_eq!(values.count(), if len == 0 { 40 } else { 3 });
     }

@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use crate::ops::authorize::{self, AuthorizedBucket, NewAcl};
 use crate::ops::bucket_settings::{change_settings, settings_of};
 use crate::ops::{Missing, OpContext, OpError};
-use crate::store::GatewayStore;
 use crate::tenancy::bucket::BucketRef;
 
 /// Returns the bucket owner's canonical ID and the ACL.
@@ -92,7 +91,6 @@ pub async fn put_ownership_controls(
 ) -> Result<(), OpError> {
     let bucket =
         authorize::open(ctx, caller, Action::PutBucketOwnershipControls, asked, None).await?;
-    check_cluster(bucket.store(), ownership).await?;
     let owner = bucket.owner.clone();
     change_if(&bucket, |settings| {
         let has_acls = settings.ownership.is_some_and(Ownership::has_acls);
@@ -110,29 +108,6 @@ pub async fn put_ownership_controls(
         Ok(())
     })
     .await
-}
-
-/// Every node must support ACLs before a bucket can use them. An older node would ignore their
-/// grants and lose them.
-pub(super) async fn check_cluster(
-    store: &GatewayStore,
-    ownership: Option<Ownership>,
-) -> Result<(), OpError> {
-    let Some(ownership) = ownership.filter(|ownership| ownership.has_acls()) else {
-        return Ok(());
-    };
-    need_version(store, ownership.name()).await
-}
-
-/// Fails unless every node supports the setting, because older nodes drop settings that they do not
-/// recognize.
-pub(super) async fn need_version(store: &GatewayStore, what: &str) -> Result<(), OpError> {
-    match store.kv().can_replace_tags().await {
-        true => Ok(()),
-        false => Err(OpError::Request(format!(
-            "{what} needs cluster version 4, which this cluster has not reached: upgrade minikv on all nodes, then run `minikv cluster upgrade`"
-        ))),
-    }
 }
 
 /// Changes the settings, unless `how` rejects the change given their current values.

@@ -7,7 +7,6 @@ use minikv_model::object::bucket_logging::{BucketLogging, LogFile};
 use minikv_model::object::name::ObjectKey;
 
 use crate::ops::authorize::{self, AuthorizedBucket};
-use crate::ops::bucket_acl::need_version;
 use crate::ops::bucket_settings::{change_settings, settings_of};
 use crate::ops::{OpContext, OpError};
 use crate::tenancy::bucket::BucketRef;
@@ -31,7 +30,6 @@ pub async fn put_bucket_logging(
     let bucket = authorize::open(ctx, caller, Action::PutBucketLogging, asked, None).await?;
     let mut logging = logging.cloned();
     if let Some(logging) = &mut logging {
-        need_version(bucket.store(), "An access log").await?;
         logging.target = find_target(ctx, caller, &bucket, logging).await?;
     }
     change_settings(&bucket, |settings| settings.logging = logging.clone()).await

@@ -3,13 +3,11 @@
 //! Always true: a policy is fully validated when it is set, and applies to every request that
 //! starts after the response.
 
-use minikv_cluster::kv::POLICY_DIALECTS;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::policy::{Policy, PolicyKind};
 use minikv_model::auth::principal::account_number;
 
-use crate::ops::bucket_settings::require_version;
 use crate::ops::bucket_settings::{change_settings, settings_of};
 use crate::ops::{Missing, OpContext, OpError, authorize};
 use crate::tenancy::bucket::BucketRef;
@@ -53,9 +51,6 @@ pub async fn put_bucket_policy(
     }
     if bucket.has_own_name() {
         policy.stays_within(&account_number(bucket.tenant))?;
-    }
-    if policy.uses_minio_features() {
-        require_version(&bucket, POLICY_DIALECTS).await?;
     }
     let text = policy.text();
     change_settings(&bucket, |settings| settings.policy = Some(text.to_owned())).await

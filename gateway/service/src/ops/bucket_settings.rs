@@ -4,7 +4,6 @@
 //! Always true: a change is acknowledged only after every group has it, so no later write uses the
 //! old settings.
 
-use minikv_cluster::kv::{BLOCKED_ENCRYPTION, ClusterVersion};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::Principal;
@@ -158,9 +157,6 @@ pub async fn put_bucket_encryption(
 ) -> Result<(), OpError> {
     let bucket =
         authorize::open(ctx, caller, Action::PutEncryptionConfiguration, asked, None).await?;
-    if new.blocks_customer_keys == Some(true) {
-        require_version(&bucket, BLOCKED_ENCRYPTION).await?;
-    }
     check_master_key(ctx, new.default.as_ref())?;
     change_settings(&bucket, |settings| {
         settings.encryption = new.default.clone();
@@ -232,16 +228,6 @@ pub async fn cors_rules(
         .map_or(Principal::nobody(), |key| key.principal());
     let bucket = authorize::look_up(ctx, who, name).await?;
     Ok(settings_of(&bucket)?.cors)
-}
-
-/// Fails unless the cluster has reached `version`. Used for settings that nodes of an older build
-/// would ignore or fail to read.
-pub(super) async fn require_version(
-    bucket: &AuthorizedBucket<'_>,
-    version: ClusterVersion,
-) -> Result<(), OpError> {
-    let required = bucket.store().kv().require_version(version).await;
-    required.map_err(|error| OpError::kv(error, &bucket.name, ""))
 }
 
 pub(super) async fn change_settings(

@@ -241,7 +241,6 @@ pub fn explain_protection<'a>(
             .snapshot_showing(bucket.id, &key.clone().into(), &which)
             .await
             .map_err(|error| OpError::kv(error, &bucket.name, key))?;
-        // The console of release 0.5 looks for the words "protected by snapshot".
         let why = match (&name, bucket.lock) {
             (Some(name), None) => Some(format!(
                 "the version is protected by snapshot {name}. To remove it, first delete the snapshots that contain it"

@@ -1,13 +1,12 @@
 //! Get, Put and DeleteBucketWebsite.
 
-use minikv_cluster::kv::WEBSITES;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::Principal;
 use minikv_model::auth::suspension::Suspensions;
 use minikv_model::object::website::Website;
 
-use crate::ops::bucket_settings::{change_settings, require_version, settings_of};
+use crate::ops::bucket_settings::{change_settings, settings_of};
 use crate::ops::{OpContext, OpError, authorize};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::tenant::directory_name;
@@ -30,7 +29,6 @@ pub async fn put_bucket_website(
     let bucket = authorize::open(ctx, caller, Action::PutBucketWebsite, bucket, None).await?;
     check_website(website, bucket.has_own_name())
         .map_err(|why| OpError::argument("WebsiteConfiguration", why))?;
-    require_version(&bucket, WEBSITES).await?;
     change_settings(&bucket, |settings| settings.website = Some(website.clone())).await
 }
 
@@ -48,13 +46,6 @@ pub async fn delete_bucket_website(
 ) -> Result<(), OpError> {
     let bucket = authorize::open(ctx, caller, Action::DeleteBucketWebsite, bucket, None).await?;
     change_settings(&bucket, |settings| settings.website = None).await
-}
-
-/// The configuration that the website port follows. Needs no permission, and does not reveal whether
-/// a bucket without one exists.
-pub async fn published_website(ctx: &OpContext, bucket: &str) -> Result<Option<Website>, OpError> {
-    let found = website_with_suspensions(ctx, bucket).await?;
-    Ok(found.map(|(website, _)| website))
 }
 
 /// Like `published_website`, with the suspensions that apply to its visitors.

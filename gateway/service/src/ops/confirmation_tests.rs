@@ -27,7 +27,7 @@ async fn revoke_public_access(world: &World) -> Caller {
             .unwrap();
         let kv = world.node.kv();
         let public = kv.bucket("other").await.unwrap().unwrap();
-        put_object(ctx, &anonymous, put("other", "key", 3))
+        put_object(ctx, &anonymous, put("other", "key", 3), None)
             .await
             .unwrap();
         delete_bucket_policy(ctx, who, &bucket).await.unwrap();
@@ -67,7 +67,7 @@ async fn write_is_not_proposed_after_access_is_revoked() {
     let anonymous = revoke_public_access(&world).await;
     let bucket = world.node.kv().cached_bucket("other").unwrap().bucket.id;
     let before = applied(&world, bucket);
-    let written = put_object(&world.ctx, &anonymous, put("other", "key", 5)).await;
+    let written = put_object(&world.ctx, &anonymous, put("other", "key", 5), None).await;
     assert!(matches!(written, Err(OpError::Denied)), "{written:?}");
     // The error alone proves little, because apply also rejects an entry with an outdated bucket.
     assert_eq!(applied(&world, bucket), before);
@@ -78,11 +78,15 @@ async fn write_is_not_proposed_after_access_is_revoked() {
 async fn early_read_returns_the_requested_version() {
     let world = World::clustered().await;
     let (ctx, who, bucket) = (&world.ctx, &world.who, BucketRef::named("other"));
-    put_object(ctx, who, put("other", "key", 3)).await.unwrap();
+    put_object(ctx, who, put("other", "key", 3), None)
+        .await
+        .unwrap();
     put_bucket_versioning(ctx, who, &bucket, Versioning::Enabled)
         .await
         .unwrap();
-    put_object(ctx, who, put("other", "key", 5)).await.unwrap();
+    put_object(ctx, who, put("other", "key", 5), None)
+        .await
+        .unwrap();
     let old = GetObject {
         version: Some("null".into()),
         ..get("key")

@@ -8,7 +8,7 @@ use minikv_model::object::record::ObjectRecord;
 use crate::ops::authorize::AuthorizedBucket;
 use crate::ops::reading::Readable;
 use crate::ops::version::{BorrowedVersionRef, VersionAccess, record_of};
-use crate::ops::{OpContext, OpError, VersionError, encryption};
+use crate::ops::{OpContext, OpError, encryption};
 use crate::store::Version;
 use crate::tenancy::bucket::BucketRef;
 
@@ -44,7 +44,7 @@ pub(super) async fn find_source(
     ctx: &OpContext,
     access: &VersionAccess<'_>,
     source: &CopySource,
-) -> Result<(Version, ObjectRecord), VersionError> {
+) -> Result<(Version, ObjectRecord), OpError> {
     let of_marker = |error| {
         match error {
         OpError::MarkerAsked { .. } => {
@@ -53,11 +53,9 @@ pub(super) async fn find_source(
         other => other,
     }
     };
-    let version = access
-        .look_up()
-        .await
-        .map_err(|error| error.map(of_marker))?;
+    let version = access.look_up().await.map_err(of_marker)?;
     let record = record_of(&access.bucket, &version)?;
+    encryption::check_decrypt(&access.bucket, &record)?;
     encryption::check(
         ctx,
         &access.bucket,
@@ -72,8 +70,7 @@ pub(super) async fn find_source(
         ConditionResult::Proceed => Ok((version, record)),
         _ => Err(OpError::Precondition {
             condition: "x-amz-copy-source-If-*",
-        }
-        .into()),
+        }),
     }
 }
 

@@ -8,7 +8,7 @@ use minikv_model::object::name::check_bucket_name;
 use minikv_model::object::tags::Tags;
 
 use crate::ops::authorize::{self, Actions};
-use crate::ops::bucket_acl::{check_cluster, ownership_of};
+use crate::ops::bucket_acl::ownership_of;
 use crate::ops::bucket_settings::settings_of;
 use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, CreateBucket, CreateBucketError, Versioning};
@@ -65,14 +65,10 @@ pub async fn create_bucket(
     check_bucket_name(&request.name)?;
     let owner = caller.owner_id();
     let acl = request.acl.acl(&owner, &owner);
-    match ownership {
-        Some(_) => check_cluster(service.store(), ownership).await?,
-        None if acl.is_some() => {
-            let what = request.acl.needs_acls(&owner);
-            let what = what.unwrap_or_else(|| "x-amz-acl: public-read".to_owned());
-            return Err(OpError::AclsDisabled(what));
-        }
-        None => {}
+    if ownership.is_none() && acl.is_some() {
+        let what = request.acl.needs_acls(&owner);
+        let what = what.unwrap_or_else(|| "x-amz-acl: public-read".to_owned());
+        return Err(OpError::AclsDisabled(what));
     }
     if let Some(location) = request
         .location

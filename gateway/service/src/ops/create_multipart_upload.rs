@@ -57,17 +57,9 @@ fn check_conditions(conditions: &ReadConditions, current: Option<Version>) -> Re
     }
 }
 
-pub async fn create_multipart_upload(
-    ctx: &OpContext,
-    caller: &Caller,
-    request: CreateMultipartUpload,
-) -> Result<CreateUploadReply, OpError> {
-    create_multipart_upload_if(ctx, caller, request, &ReadConditions::default()).await
-}
-
 /// Creates the upload if the current object meets the conditions. Some clients, such as minio-go,
 /// send them only here, so the upload keeps them for its completion.
-pub async fn create_multipart_upload_if(
+pub async fn create_multipart_upload(
     ctx: &OpContext,
     caller: &Caller,
     request: CreateMultipartUpload,

@@ -42,17 +42,9 @@ pub struct DeleteReply {
     pub revision: Option<Revision>,
 }
 
-/// Succeeds if there is nothing to delete.
+/// Succeeds if there is nothing to delete. `import` is set if this is part of an import that the
+/// caller may make.
 pub async fn delete_object(
-    ctx: &OpContext,
-    caller: &Caller,
-    request: DeleteObject,
-) -> Result<DeleteReply, OpError> {
-    delete_object_with(ctx, caller, request, None).await
-}
-
-/// Like `delete_object`, as part of an import that the caller may make.
-pub async fn delete_object_with(
     ctx: &OpContext,
     caller: &Caller,
     request: DeleteObject,

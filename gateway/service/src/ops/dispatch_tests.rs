@@ -2,13 +2,19 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::future::try_join_all;
 use minikv_base::env::{clock, task};
+use minikv_base::ids::VShard;
 use minikv_cluster::kv::{ChangeFilter, KeyChange, KvError};
+use minikv_cluster::shard::map::ShardMap;
+use minikv_node::NodeOptions;
 
 use super::lookup_count_tests::{World, put};
 use super::{put_bucket_versioning, put_object};
@@ -17,7 +23,7 @@ use crate::outbound::delivery_queue::{DeliveryCounts, DeliveryQueue, Receiver};
 use crate::outbound::dispatcher::{Dispatcher, Subscriptions};
 use crate::outbound::progress::DeliveryProgress;
 use crate::outbound::watermark::{TARGETS, Watermark};
-use crate::store::Versioning;
+use crate::store::{Conditions, NewContent, NewVersion, Versioning, WriteBatch};
 use crate::tenancy::bucket::BucketRef;
 
 /// Wants the key with its name. The one named `stalled` never responds.
@@ -28,11 +34,10 @@ struct Target {
     taken: AtomicUsize,
 }
 
-#[async_trait]
 impl Receiver for Target {
-    async fn refresh(&self) -> Result<bool, KvError> {
+    fn refresh(&self) -> BoxFuture<'_, Result<bool, KvError>> {
         self.pages.fetch_add(1, Ordering::SeqCst);
-        Ok(false)
+        Box::pin(async { Ok(false) })
     }
 
     fn filter(&self) -> ChangeFilter {
@@ -43,25 +48,30 @@ impl Receiver for Target {
         change.key == self.name
     }
 
-    async fn take(&self, _: &KeyChange) -> Result<(), SendError> {
-        if self.name == "stalled" {
-            std::future::pending::<()>().await;
-        }
-        self.taken.fetch_add(1, Ordering::SeqCst);
-        Ok(())
+    fn take<'a>(&'a self, _: &'a KeyChange) -> BoxFuture<'a, Result<(), SendError>> {
+        Box::pin(async move {
+            if self.name == "stalled" {
+                std::future::pending::<()>().await;
+            }
+            self.taken.fetch_add(1, Ordering::SeqCst);
+            Ok(())
+        })
     }
 }
 
 struct ByKey;
 
-#[async_trait]
 impl Subscriptions for ByKey {
-    async fn reload(&mut self, _: &mut BTreeSet<String>) -> Result<(), KvError> {
-        Ok(())
+    fn reload<'a>(&'a mut self, _: &'a mut BTreeSet<String>) -> BoxFuture<'a, Result<(), KvError>> {
+        Box::pin(async { Ok(()) })
     }
 
-    async fn arrange(&mut self, _: &str, _: &mut Dispatcher) -> Result<(), KvError> {
-        Ok(())
+    fn arrange<'a>(
+        &'a mut self,
+        _: &'a str,
+        _: &'a mut Dispatcher,
+    ) -> BoxFuture<'a, Result<(), KvError>> {
+        Box::pin(async { Ok(()) })
     }
 
     fn route(&self, change: &KeyChange, queues: &mut BTreeSet<String>) {
@@ -112,7 +122,7 @@ async fn idle_queue_advances_without_reading_or_saving_and_others_keep_their_pla
     }
 
     for key in ["busy", "stalled", "suspended", "unwanted"] {
-        put_object(&world.ctx, &world.who, put("other", key, 3))
+        put_object(&world.ctx, &world.who, put("other", key, 3), None)
             .await
             .unwrap();
     }
@@ -130,6 +140,7 @@ async fn idle_queue_advances_without_reading_or_saving_and_others_keep_their_pla
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn overflowed_backlog_resumes_at_the_oldest_retained_change() {
     const KEPT: usize = 10;
     let world = World::start().await;
@@ -138,9 +149,26 @@ async fn overflowed_backlog_resumes_at_the_oldest_retained_change() {
         token: kv.feed_now().await.unwrap(),
         ..DeliveryProgress::default()
     };
-    kv.limit_feed(KEPT as u64).await.unwrap();
-    for _ in 0..100 {
-        put_object(&world.ctx, &world.who, put("other", "busy", 3))
+    // More changes than the group of the key `busy` keeps.
+    let bucket = kv.bucket("other").await.unwrap().unwrap();
+    let shard = VShard::of(bucket.id, b"busy");
+    let map = ShardMap::initial(NodeOptions::new(Path::new("")).data_groups);
+    let mut keys = (0_u32..).map(|number| Bytes::from(number.to_string()));
+    let is_in_group = |key: &Bytes| map.home_of(bucket.id, key).1 == map.home(shard);
+    for _ in 0..110 {
+        let batch = WriteBatch::default();
+        let puts = keys.by_ref().filter(is_in_group).take(1_000).map(|key| {
+            let new = NewVersion {
+                size: 1,
+                ..NewVersion::default()
+            };
+            let content = NewContent::Inline(Bytes::from_static(b"x"));
+            batch.put(&kv, &bucket, key, new, content, Conditions::default())
+        });
+        try_join_all(puts).await.unwrap();
+    }
+    for _ in 0..KEPT {
+        put_object(&world.ctx, &world.who, put("other", "busy", 3), None)
             .await
             .unwrap();
     }

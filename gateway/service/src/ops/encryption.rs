@@ -9,6 +9,7 @@
 //!   pure.
 
 use minikv_base::env::random;
+use minikv_model::auth::permit::{Action, note_refusal};
 use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::object::encryption::keys::{
     CustomerKey, DataKey, GuardKey, KeySalt, MasterKeyId,
@@ -258,6 +259,21 @@ pub(super) fn check_reader(
         _ if ctx.auto_encryption() => Ok(()),
         _ => Err(EncryptionError::SignatureNeeded.into()),
     }
+}
+
+/// Applies a Deny of `kms:Decrypt`. As in S3, HEAD does not need this check.
+pub(super) fn check_decrypt(
+    bucket: &AuthorizedBucket<'_>,
+    record: &ObjectRecord,
+) -> Result<(), OpError> {
+    let caller = bucket.caller();
+    if let (Some(Guard::Kms(key)), Some(user)) = (record.guard(), &caller.member)
+        && let Some(reason) = user.decrypt_denial(caller, &key.name)
+    {
+        note_refusal(Action::GetObject, &reason);
+        return Err(OpError::Denied);
+    }
+    Ok(())
 }
 
 /// Validates the reader, and its key or the absence of one, against the object. Unwraps the data key

@@ -20,7 +20,6 @@ use minikv_model::object::put_plan::BodyTooLarge;
 use minikv_model::object::record::ContentHeaders;
 use minikv_model::object::tags::TagError;
 
-use crate::ops::VersionName;
 use crate::store::payload::PayloadError;
 use crate::store::{IntakeError, KvError, Refusal};
 use crate::tenancy::identity::NotConfirmed;
@@ -28,10 +27,10 @@ use crate::tenancy::rates::RateLimited;
 use crate::tenancy::request_memory::NoMemory;
 
 /// A delete marker found instead of the requested object.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Marker {
-    /// `None` if the bucket has never had versioning.
-    pub version: Option<VersionName>,
+    /// The ID by which clients know it. `None` if the bucket has never had versioning.
+    pub version: Option<String>,
     /// Creation time, in ms since 1970.
     pub modified_ms: u64,
 }
@@ -85,7 +84,7 @@ pub enum OpError {
     NotModified {
         etag: String,
         modified_ms: u64,
-        version: Option<VersionName>,
+        version: Option<String>,
         headers: Box<ContentHeaders>,
     },
     #[error(transparent)]
@@ -282,19 +281,17 @@ const MAX_READS: usize = 32;
 
 /// Retries a read whose version was replaced between the lookup and the read. A key that is
 /// constantly overwritten always exists, so its readers must not get a 404.
-pub(super) async fn while_replaced<T, E, F>(mut attempt: impl FnMut() -> F) -> Result<T, E>
+pub(super) async fn while_replaced<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, OpError>
 where
-    E: From<OpError> + std::borrow::Borrow<OpError>,
-    F: Future<Output = Result<T, E>>,
+    F: Future<Output = Result<T, OpError>>,
 {
     for _ in 0..MAX_READS {
         match attempt().await {
-            Err(error) if matches!(error.borrow(), OpError::Replaced) => {}
+            Err(OpError::Replaced) => {}
             other => return other,
         }
     }
     Err(OpError::Unavailable(
         "the object is being overwritten faster than it can be read".to_owned(),
-    )
-    .into())
+    ))
 }

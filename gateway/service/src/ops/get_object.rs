@@ -11,7 +11,7 @@ use crate::ops::error::while_replaced;
 use crate::ops::head_object::{FoundObject, find, permit};
 use crate::ops::reading::Readable;
 use crate::ops::version::VersionAccess;
-use crate::ops::{ObjectHead, OpContext, OpError, VersionReply, VersionResult, without_import};
+use crate::ops::{ObjectHead, OpContext, OpError, VersionReply, VersionResult};
 use crate::store::{ContentBytes, Version};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::request_memory::MemoryNeed;
@@ -66,7 +66,7 @@ pub async fn get_object(
     caller: &Caller,
     request: GetObject,
 ) -> Result<GetReply, OpError> {
-    without_import(get_version(ctx, caller, request).await)
+    Ok(get_version(ctx, caller, request).await?.reply)
 }
 
 /// Like `get_object`, with what the version has from an import.
@@ -91,6 +91,7 @@ pub(super) async fn read(
         parts,
     } = find(ctx, access, request, known).await?;
     let (range, record) = (&head.plan.range, &head.record);
+    super::encryption::check_decrypt(&access.bucket, record)?;
     let is_encoded = record.encryption.is_some() || record.compression.is_some();
     let memory = MemoryNeed::read(range.end - range.start, head.size, is_encoded);
     memory.reserve().await.map_err(OpError::from)?;

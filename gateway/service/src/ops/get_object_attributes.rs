@@ -67,6 +67,7 @@ async fn look(
     let bucket = &access.bucket;
     let version = access.look_up().await?;
     let record = record_of(bucket, &version)?;
+    encryption::check_decrypt(bucket, &record)?;
     encryption::check(
         ctx,
         bucket,

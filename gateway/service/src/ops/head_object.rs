@@ -15,10 +15,8 @@ use crate::ops::lifecycle;
 use crate::ops::version::{
     BorrowedVersionRef, VersionAccess, part_record, parts_of, record_of, tags_of,
 };
-use crate::ops::{
-    GetObject, OpContext, OpError, VersionError, VersionName, VersionReply, VersionResult,
-    without_import,
-};
+use crate::ops::version_name::shown_id;
+use crate::ops::{GetObject, OpContext, OpError, VersionName, VersionReply, VersionResult};
 use crate::store::{Bucket, Lock, MIN_INDEXED_PARTS, Part, PartSelector, Revision, Version};
 
 /// The object metadata in a GET or HEAD response.
@@ -55,7 +53,7 @@ pub async fn head_object(
     caller: &Caller,
     request: GetObject,
 ) -> Result<ObjectHead, OpError> {
-    without_import(head_version(ctx, caller, request).await)
+    Ok(head_version(ctx, caller, request).await?.reply)
 }
 
 /// Like `head_object`, with what the version has from an import.
@@ -75,7 +73,7 @@ pub(super) async fn permit<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
     request: &'a GetObject,
-) -> Result<(VersionAccess<'a>, Option<Box<Version>>), VersionError> {
+) -> Result<(VersionAccess<'a>, Option<Box<Version>>), OpError> {
     let permit = |bucket| permit_in(bucket, request);
     // `permit` reports an invalid version ID.
     let early =
@@ -122,7 +120,7 @@ pub(super) async fn find(
     access: &VersionAccess<'_>,
     request: &GetObject,
     known: Option<Box<Version>>,
-) -> Result<FoundObject, VersionError> {
+) -> Result<FoundObject, OpError> {
     let bucket = &access.bucket;
     let version = match known {
         Some(version) => *version,
@@ -137,8 +135,7 @@ pub(super) async fn find(
         request.customer_key.as_ref(),
     )?;
     let tag = request.validator.of(&version);
-    check(&request.conditions, bucket, &version, &tag, &record)
-        .map_err(|error| VersionError::new(error, &version))?;
+    check(&request.conditions, bucket, &version, &tag, &record)?;
     let resumes = |condition: &IfRange| condition.holds(&tag, version.modified_ms);
     let is_resumed = request.if_range.as_ref().is_none_or(resumes);
 
@@ -236,7 +233,7 @@ fn check(
         ConditionResult::NotModified => Err(OpError::NotModified {
             etag: tag.to_owned(),
             modified_ms: version.modified_ms,
-            version: VersionName::shown(bucket, version.id, version.is_null),
+            version: shown_id(bucket, version),
             headers: Box::new(record.headers.clone()),
         }),
         ConditionResult::PreconditionFailed => {

@@ -1,9 +1,4 @@
 //! What a stored version has from an import, as part of the result of an operation on it.
-//!
-//! The released replies and `OpError` name a version with a `VersionName`, which cannot hold another
-//! store's ID. The types here add that ID to them.
-
-use std::borrow::Borrow;
 
 use minikv_base::types::preserved::Preserved;
 use minikv_model::object::import::are_tags_imported;
@@ -42,7 +37,7 @@ impl ImportFacts {
     }
 }
 
-pub type VersionResult<T> = Result<VersionReply<T>, VersionError>;
+pub type VersionResult<T> = Result<VersionReply<T>, OpError>;
 
 /// The reply of an operation on a stored version. For a copy, that version is the source.
 #[derive(Debug)]
@@ -68,53 +63,4 @@ impl<T> VersionReply<T> {
         let preserved = self.imported.as_deref().and_then(ImportFacts::preserved_id);
         preserved.map_or_else(|| name.to_string(), str::to_owned)
     }
-}
-
-/// The error of such an operation. A delete marker and an unmodified object are errors that name
-/// their version.
-#[derive(Debug, thiserror::Error)]
-#[error("{error}")]
-pub struct VersionError {
-    pub error: OpError,
-    pub imported: Option<Box<ImportFacts>>,
-}
-
-impl VersionError {
-    pub(super) fn new(error: OpError, version: &Version) -> VersionError {
-        let imported = ImportFacts::from_version(version);
-        VersionError { error, imported }
-    }
-
-    pub(super) fn map(self, change: impl FnOnce(OpError) -> OpError) -> VersionError {
-        VersionError {
-            error: change(self.error),
-            ..self
-        }
-    }
-}
-
-impl From<OpError> for VersionError {
-    fn from(error: OpError) -> VersionError {
-        VersionError {
-            error,
-            imported: None,
-        }
-    }
-}
-
-impl From<VersionError> for OpError {
-    fn from(error: VersionError) -> OpError {
-        error.error
-    }
-}
-
-impl Borrow<OpError> for VersionError {
-    fn borrow(&self) -> &OpError {
-        &self.error
-    }
-}
-
-/// For a caller that shows no S3 version IDs.
-pub fn without_import<T>(result: VersionResult<T>) -> Result<T, OpError> {
-    Ok(result?.reply)
 }

@@ -40,16 +40,6 @@ pub(super) const STEP: usize = 255;
 /// About the size of a bucket in a response.
 const LINE_BYTES: usize = 128;
 
-/// The buckets of all tenants that the caller may list.
-pub async fn all_buckets(ctx: &OpContext, caller: &Caller) -> Result<Vec<Bucket>, OpError> {
-    let service = authorize::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
-    let mut all = service.store().kv().all_buckets().await;
-    if let Ok(all) = &mut all {
-        all.retain(|bucket| service.may(Action::ListBucket, bucket));
-    }
-    all.map_err(|error| OpError::kv(error, "", ""))
-}
-
 /// A page of `all_buckets`, for root.
 pub async fn bucket_page(
     ctx: &OpContext,

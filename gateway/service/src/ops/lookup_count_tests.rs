@@ -178,9 +178,9 @@ async fn object_calls_look_up_each_item_once() {
     };
     let crc = (Algorithm::Crc32, Algorithm::Crc32.of(&[b'a'; 10]));
     whole.payload.claims.checksum = Some(crc);
-    let written = put_object(ctx, who, whole).await;
+    let written = put_object(ctx, who, whole, None).await;
     world.looked("PutObject with tags and lock", written, [1, 0, 0, 0]);
-    let written = put_object(ctx, who, put("other", KEY, 10)).await;
+    let written = put_object(ctx, who, put("other", KEY, 10), None).await;
     world.looked("PutObject", written, [1, 0, 0, 0]);
 
     let reply = get_object(ctx, who, get(KEY, None)).await;
@@ -239,7 +239,7 @@ async fn object_calls_look_up_each_item_once() {
         bypass_governance: true,
         ..DeleteObject::default()
     };
-    let reply = delete_object(ctx, who, delete).await;
+    let reply = delete_object(ctx, who, delete, None).await;
     world.looked("DeleteObject, bypassing", reply, [1, 0, 0, 0]);
     let target = |key: &str| DeleteTarget {
         key: key.into(),
@@ -263,7 +263,7 @@ async fn upload_calls_look_up_each_item_once() {
     put_bucket_compression(ctx, who, &bucket(), Some(Codec::Lz4))
         .await
         .unwrap();
-    put_object(ctx, who, put("other", KEY, 1_000))
+    put_object(ctx, who, put("other", KEY, 1_000), None)
         .await
         .unwrap();
     ctx.take_lookups();
@@ -274,7 +274,7 @@ async fn upload_calls_look_up_each_item_once() {
         encryption: RequestedEncryption::S3,
         ..CreateMultipartUpload::default()
     };
-    let created = create_multipart_upload(ctx, who, create).await;
+    let created = create_multipart_upload(ctx, who, create, &Default::default()).await;
     let upload = world
         .looked("CreateMultipartUpload", created, [1, 0, 0, 0])
         .upload;
@@ -286,7 +286,7 @@ async fn upload_calls_look_up_each_item_once() {
         customer_key: None,
         payload: Payload::from_bytes(vec![b'a'; 5 << 20].into()),
     };
-    let first = upload_part(ctx, who, part).await;
+    let first = upload_part(ctx, who, part, &Default::default()).await;
     let first = world.looked("UploadPart", first, [1, 0, 0, 1]);
     let copy = UploadPartCopy {
         source: source("other"),
@@ -296,7 +296,7 @@ async fn upload_calls_look_up_each_item_once() {
         number: 2,
         ..UploadPartCopy::default()
     };
-    let second = upload_part_copy(ctx, who, copy).await;
+    let second = upload_part_copy(ctx, who, copy, &Default::default()).await;
     let second = world
         .looked("UploadPartCopy", second, [2, 1, 0, 1])
         .reply
@@ -457,7 +457,9 @@ async fn parts_deleted_after_the_version_lookup_cause_a_retry_not_a_404() {
         key: KEY.into(),
         ..CreateMultipartUpload::default()
     };
-    let created = create_multipart_upload(ctx, who, create).await.unwrap();
+    let created = create_multipart_upload(ctx, who, create, &Default::default())
+        .await
+        .unwrap();
     let part = UploadPart {
         bucket: other.clone(),
         key: KEY.into(),
@@ -466,7 +468,9 @@ async fn parts_deleted_after_the_version_lookup_cause_a_retry_not_a_404() {
         customer_key: None,
         payload: Payload::from_bytes(vec![b'a'; 10].into()),
     };
-    let part = upload_part(ctx, who, part).await.unwrap();
+    let part = upload_part(ctx, who, part, &Default::default())
+        .await
+        .unwrap();
     let complete = CompleteMultipartUpload {
         bucket: other.clone(),
         key: KEY.into(),
@@ -499,7 +503,9 @@ async fn parts_deleted_after_the_version_lookup_cause_a_retry_not_a_404() {
     }];
     let batch = Batch::new(ctx, who, ["other"].into()).await.unwrap();
     let prepared = batch.prepare_gets(&requests, None).await.remove(0);
-    put_object(ctx, who, put("other", KEY, 20)).await.unwrap();
+    put_object(ctx, who, put("other", KEY, 20), None)
+        .await
+        .unwrap();
     world.node.sweep_now().await.unwrap();
     let parts = version::parts_of(&access.bucket, &found).await;
     assert!(matches!(parts, Err(OpError::Replaced)), "{parts:?}");
@@ -533,7 +539,7 @@ async fn batches_look_up_each_bucket_once() {
     assert!(written.iter().all(Result::is_ok), "{written:?}");
     world.looked("_batch", Ok::<_, OpError>(()), [2, 0, 0, 0]);
 
-    let read = kv::several(ctx, who, (0..50).map(name).collect(), u64::MAX).await;
+    let read = kv::get_many(ctx, who, (0..50).map(name).collect(), u64::MAX).await;
     let read = world.looked("_get", Ok::<_, OpError>(read.unwrap()), [2, 1, 0, 0]);
     for (at, item) in read.into_iter().enumerate() {
         let expected = (10..40).contains(&at).then(|| at.to_string().into());

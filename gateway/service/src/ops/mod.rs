@@ -101,8 +101,7 @@ pub use bucket_settings::{
     put_public_access_block,
 };
 pub use bucket_website::{
-    delete_bucket_website, get_bucket_website, published_website, put_bucket_website,
-    website_with_suspensions,
+    delete_bucket_website, get_bucket_website, put_bucket_website, website_with_suspensions,
 };
 pub use complete_multipart_upload::{
     CompleteMultipartUpload, CompleteReply, complete_multipart_upload,
@@ -111,11 +110,11 @@ pub use copy_object::{CopyObject, CopyReply, copy_object};
 pub use copy_source::CopySource;
 pub use create_bucket::{CreateBucketCall, create_bucket};
 pub use create_multipart_upload::{
-    CreateMultipartUpload, CreateUploadReply, create_multipart_upload, create_multipart_upload_if,
+    CreateMultipartUpload, CreateUploadReply, create_multipart_upload,
 };
 pub use default_bucket::{DefaultBucket, default_bucket, defaults_to_kv, private_default_bucket};
 pub use delete_bucket::delete_bucket;
-pub use delete_object::{DeleteObject, DeleteReply, delete_object, delete_object_with};
+pub use delete_object::{DeleteObject, DeleteReply, delete_object};
 pub use delete_objects::{DeleteObjects, DeleteOutcome, DeleteTarget, delete_objects};
 pub use drain::drain_body;
 pub use encryption::random_key;
@@ -127,11 +126,9 @@ pub use get_object_attributes::{GetObjectAttributes, ObjectAttributes, get_objec
 pub use get_object_tagging::get_object_tagging;
 pub use head_bucket::{allowed_actions, check, head_bucket};
 pub use head_object::{ObjectHead, head_object, head_version};
-pub use imported::{ImportFacts, VersionError, VersionReply, VersionResult, without_import};
+pub use imported::{ImportFacts, VersionReply, VersionResult};
 pub use lifecycle::{Abort, get_bucket_lifecycle, put_bucket_lifecycle};
-pub use list_buckets::{
-    BucketsPage, ListBuckets, all_buckets, bucket_page, list_bucket_names, list_buckets,
-};
+pub use list_buckets::{BucketsPage, ListBuckets, bucket_page, list_bucket_names, list_buckets};
 pub use list_details::ListedDetails;
 pub use list_multipart_uploads::{ListUploads, UploadLine, UploadsReply, list_multipart_uploads};
 pub use list_object_versions::{
@@ -141,6 +138,7 @@ pub use list_objects::{
     ListObjects, ObjectLine, ObjectsReply, Start, list_objects, list_objects_v2,
 };
 pub use list_parts::{ListParts, PartLine, PartsReply, list_parts};
+use minikv_base::erased::Erased;
 use minikv_model::auth::access_key::KeyStore;
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::acl::Ownership;
@@ -156,8 +154,8 @@ pub use pacing::public_owner;
 use parking_lot::RwLock;
 pub(crate) use plain_values::{PlainPut, PlainValues};
 pub use prepare_import::prepare_import;
-pub use public_access::{explain_public_access, public_access, public_bucket_page, public_buckets};
-pub use put_object::{PutObject, PutReply, put_object, put_object_with};
+pub use public_access::{explain_public_access, public_access, public_bucket_page};
+pub use put_object::{PutObject, PutReply, put_object};
 pub use put_object_tagging::put_object_tagging;
 pub use quotas::{
     LimitChange, Quota, QuotaSubject, change_quota, continued_tenant, find_account, get_quota,
@@ -175,10 +173,8 @@ pub use restore_object::check_restore;
 pub use transact::{
     KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, Transact, TransactError, TransactItem, transact,
 };
-pub use upload_part::{PartReply, UploadPart, upload_part, upload_part_with};
-pub use upload_part_copy::{
-    PartCopyReply, UploadPartCopy, upload_part_copy, upload_part_copy_with,
-};
+pub use upload_part::{PartReply, UploadPart, upload_part};
+pub use upload_part_copy::{PartCopyReply, UploadPartCopy, upload_part_copy};
 pub use usable_buckets::{usable_bucket_page, usable_folders};
 pub use version::VersionRef;
 pub use version_name::VersionName;
@@ -199,10 +195,21 @@ use crate::tenancy::rates::{RateLimits, Rates};
 /// The region reported in responses if none is configured.
 const DEFAULT_REGION: &str = "us-east-1";
 
-/// The state that every operation needs: store, keys and caches. Cheap to clone.
+/// The application state that all request handlers share: store, keys and caches. Cheap to clone. The caller and the
+/// request are separate arguments. For example, `put_object(ctx, caller, request, None)` uses it like this:
+///
+/// | Step                      | Takes from the context        | Result                                        |
+/// |---------------------------|-------------------------------|-----------------------------------------------|
+/// | `authorize::find`         | the guarded store, identities | a `ResolvedBucket`: nothing is authorized yet |
+/// | `ResolvedBucket::open`    |                               | an `AuthorizedBucket`, or `Denied`            |
+/// | `encryption::guard`       | the key ring                  | a data key, if the object is to be encrypted  |
+/// | `bucket.store().kv().put` |                               | the new version                               |
+/// | `lifecycle::expiration`   | the cache of lifecycle rules  | the value of `x-amz-expiration`, if any       |
+///
+/// The handler gets the store from the `AuthorizedBucket`, not from the context, so it must authorize first.
 #[derive(Clone)]
 pub struct OpContext {
-    inner: Arc<Inner>,
+    inner: Erased<Inner>,
     region: Arc<str>,
     /// Requests signed for another region are rejected.
     needs_region: bool,
@@ -242,7 +249,7 @@ impl OpContext {
         let identities = Identities::new(store.kv().clone(), keys.clone(), ring.clone());
         let outbound = Outbound::new(store.kv().clone(), ring.clone());
         OpContext {
-            inner: Arc::new(Inner {
+            inner: Erased::new(Inner {
                 federation: Federation::new(store.kv().clone(), identities.clone()),
                 metering: Arc::new(Metering::new(store.clone())),
                 vault: GuardedStore::new(store, identities.clone()),
@@ -267,7 +274,6 @@ impl OpContext {
     }
 
     /// Waits for the memory to build a page of the admin API.
-    #[doc(hidden)]
     pub async fn reserve_page(
         &self,
         caller: &Principal,
@@ -282,18 +288,16 @@ impl OpContext {
     }
 
     /// The object ownership of a new bucket if the request does not specify one.
-    pub fn default_ownership(&self) -> Ownership {
+    pub(crate) fn default_ownership(&self) -> Ownership {
         self.default_ownership
     }
 
-    #[doc(hidden)]
     pub fn with_s3_url(self, url: Option<String>) -> OpContext {
         *self.inner.s3_url.write() = url;
         self
     }
 
     /// The setting `s3-url`.
-    #[doc(hidden)]
     pub fn s3_url(&self) -> Option<String> {
         self.inner.s3_url.read().clone()
     }
@@ -309,13 +313,11 @@ impl OpContext {
     }
 
     /// Counts the requests of clients.
-    #[doc(hidden)]
     pub fn meter(&self) -> &Meter {
         self.inner.metering.meter()
     }
 
     /// Stores and reports those counts.
-    #[doc(hidden)]
     pub fn metering(&self) -> &Arc<Metering> {
         &self.inner.metering
     }
@@ -389,7 +391,6 @@ impl OpContext {
     }
 
     /// Sets whether SSE-KMS applies to buckets without a default encryption.
-    #[doc(hidden)]
     pub fn set_auto_encryption(&self, is_on: bool) {
         self.inner.auto_encryption.store(is_on, Ordering::Relaxed);
     }
@@ -398,7 +399,6 @@ impl OpContext {
         self.inner.auto_encryption.load(Ordering::Relaxed)
     }
 
-    #[doc(hidden)]
     pub fn set_strips_leading_slashes(&self, is_on: bool) {
         self.inner
             .strips_leading_slashes
@@ -406,7 +406,6 @@ impl OpContext {
     }
 
     /// The setting `strip-leading-slashes`.
-    #[doc(hidden)]
     pub fn strips_leading_slashes(&self) -> bool {
         self.inner.strips_leading_slashes.load(Ordering::Relaxed)
     }

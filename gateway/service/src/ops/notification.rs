@@ -6,12 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use minikv_cluster::kv::ORIGINS;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::notification::{NotificationRule, check_with, replacing};
+use minikv_model::object::notification::{NotificationRule, check, replacing};
 
-use crate::ops::bucket_settings::{change_settings, require_version, settings_of};
+use crate::ops::bucket_settings::{change_settings, settings_of};
 use crate::ops::{OpContext, OpError, authorize};
 use crate::outbound::definition::Definition;
 use crate::tenancy::bucket::BucketRef;
@@ -33,18 +32,13 @@ pub async fn put_bucket_notification(
     rules: &[NotificationRule],
 ) -> Result<(), OpError> {
     let bucket = authorize::open(ctx, caller, Action::PutBucketNotification, asked, None).await?;
-    let exact_put = rules.iter().any(NotificationRule::needs_origins)
-        || bucket.store().kv().cluster_version() >= ORIGINS;
     let with_meaning = |rule: &NotificationRule| NotificationRule {
-        exact_put,
+        exact_put: true,
         ..rule.clone()
     };
     let mut rules: Vec<NotificationRule> = rules.iter().map(with_meaning).collect();
     // Limits the number of rules before their targets are read.
-    check_with(&rules, &|_| true)?;
-    if exact_put {
-        require_version(&bucket, ORIGINS).await?;
-    }
+    check(&rules, &|_| true)?;
     let failed = |error| OpError::kv(error, &bucket.name, "");
     let mut minio_arns = BTreeSet::new();
     for rule in &rules {
@@ -78,7 +72,7 @@ pub async fn put_bucket_notification(
             ));
         }
     }
-    check_with(&rules, &|rule| minio_arns.contains(&rule.arn))?;
+    check(&rules, &|rule| minio_arns.contains(&rule.arn))?;
     if !rules.is_empty() {
         let now = bucket.store().kv().feed_now().await.map_err(failed)?;
         for rule in &mut rules {

@@ -10,7 +10,7 @@ use minikv_model::object::import::{are_tags_imported, mark_tags};
 use crate::ops::authorize::{self, Actions, NewAcl};
 use crate::ops::error::while_replaced;
 use crate::ops::version::{VersionAccess, acl_of, record_of, tags_of};
-use crate::ops::{OpContext, OpError, VersionError, VersionRef};
+use crate::ops::{OpContext, OpError, VersionRef};
 use crate::store::{KvError, Refusal, Version};
 
 /// Returns the object owner's canonical ID and the ACL.
@@ -18,7 +18,7 @@ pub async fn get_object_acl(
     ctx: &OpContext,
     caller: &Caller,
     request: VersionRef,
-) -> Result<(String, Acl), VersionError> {
+) -> Result<(String, Acl), OpError> {
     let actions = [Action::GetObjectAcl, Action::GetObjectVersionAcl];
     let access = VersionAccess::find(ctx, caller, actions, request.named()).await?;
     let version = access.look_up().await?;
@@ -37,7 +37,7 @@ pub async fn put_object_acl(
     caller: &Caller,
     request: VersionRef,
     asked: &RequestedAcl,
-) -> Result<(), VersionError> {
+) -> Result<(), OpError> {
     let actions = [Action::PutObjectAcl, Action::PutObjectVersionAcl];
     let named = request.named();
     let visit = authorize::find(ctx, caller, named.bucket).await?;
@@ -55,15 +55,15 @@ pub async fn put_object_acl(
     let owner = owner(&access, &version)?;
     asked
         .needs_acls(&owner)
-        .map_or(Ok(()), |what| Err(OpError::AclsDisabled(what).into()))
+        .map_or(Ok(()), |what| Err(OpError::AclsDisabled(what)))
 }
 
-async fn attempt(access: &VersionAccess<'_>, asked: &RequestedAcl) -> Result<(), VersionError> {
+async fn attempt(access: &VersionAccess<'_>, asked: &RequestedAcl) -> Result<(), OpError> {
     let bucket = &access.bucket;
     let version = access.look_up().await?;
     let owner = owner(access, &version)?;
     if asked.names_other_owner(&owner) {
-        return Err(OpError::Denied.into());
+        return Err(OpError::Denied);
     }
     let acl = ObjectAcl {
         acl: asked.acl(&owner, &bucket.owner),
@@ -83,8 +83,8 @@ async fn attempt(access: &VersionAccess<'_>, asked: &RequestedAcl) -> Result<(),
         // The version was deleted, overwritten or tagged in the meantime.
         Err(KvError::Refused(
             Refusal::PreconditionFailed | Refusal::NoSuchKey | Refusal::NoSuchVersion,
-        )) => Err(OpError::Replaced.into()),
-        Err(error) => Err(OpError::kv(error, &bucket.name, access.key.as_str()).into()),
+        )) => Err(OpError::Replaced),
+        Err(error) => Err(OpError::kv(error, &bucket.name, access.key.as_str())),
     }
 }
 

@@ -10,7 +10,7 @@ use minikv_model::object::lock::{LockError, hold_name, mode_name};
 use crate::ops::error::while_replaced;
 use crate::ops::object_lock::{needs_lock, with_bypass};
 use crate::ops::version::VersionAccess;
-use crate::ops::{OpContext, OpError, VersionError, VersionRef, authorize};
+use crate::ops::{OpContext, OpError, VersionRef, authorize};
 use crate::store::{KvError, Lock, LockChange, Refusal, Retention};
 
 /// The retention of a version.
@@ -18,11 +18,9 @@ pub async fn get_object_retention(
     ctx: &OpContext,
     caller: &Caller,
     request: VersionRef,
-) -> Result<Retention, VersionError> {
+) -> Result<Retention, OpError> {
     let lock = lock_of(ctx, caller, Action::GetObjectRetention, request).await?;
-    Ok(lock
-        .retention
-        .ok_or(OpError::from(LockError::NoneOfObject))?)
+    lock.retention.ok_or(LockError::NoneOfObject.into())
 }
 
 /// Whether a legal hold is on.
@@ -30,9 +28,9 @@ pub async fn get_object_legal_hold(
     ctx: &OpContext,
     caller: &Caller,
     request: VersionRef,
-) -> Result<bool, VersionError> {
+) -> Result<bool, OpError> {
     let lock = lock_of(ctx, caller, Action::GetObjectLegalHold, request).await?;
-    Ok(lock.hold.ok_or(OpError::from(LockError::NoneOfObject))?)
+    lock.hold.ok_or(LockError::NoneOfObject.into())
 }
 
 /// Replaces the retention of a version; `None` removes it.
@@ -42,7 +40,7 @@ pub async fn put_object_retention(
     request: VersionRef,
     retention: Option<Retention>,
     bypass_governance: bool,
-) -> Result<(), VersionError> {
+) -> Result<(), OpError> {
     let named = request.named();
     let mode = retention.map(|new| mode_name(new.mode).to_owned());
     let until = retention.map(|new| dates::rfc3339(new.until_ms));
@@ -64,7 +62,7 @@ pub async fn put_object_legal_hold(
     caller: &Caller,
     request: VersionRef,
     on: bool,
-) -> Result<(), VersionError> {
+) -> Result<(), OpError> {
     let actions = [Action::PutObjectLegalHold; 2];
     let status = Some(hold_name(on).to_owned());
     let caller = &caller.overriding([("x-amz-object-lock-legal-hold", status)]);
@@ -77,7 +75,7 @@ async fn lock_of(
     caller: &Caller,
     action: Action,
     request: VersionRef,
-) -> Result<Lock, VersionError> {
+) -> Result<Lock, OpError> {
     let access = VersionAccess::find(ctx, caller, [action; 2], request.named()).await?;
     needs_lock(&access.bucket).map_err(OpError::from)?;
     Ok(access.look_up_itself().await?.new.lock)
@@ -87,7 +85,7 @@ async fn set_lock(
     access: &VersionAccess<'_>,
     change: LockChange,
     bypass_governance: bool,
-) -> Result<(), VersionError> {
+) -> Result<(), OpError> {
     let VersionAccess { bucket, key, .. } = access;
     let which = access.to_change().await?;
     let (kv, name) = (bucket.store().kv(), key.to_bytes());
@@ -97,6 +95,6 @@ async fn set_lock(
         Err(KvError::Refused(Refusal::NoSuchKey | Refusal::NoSuchVersion)) => {
             Err(access.why_absent().await)
         }
-        Err(error) => Err(OpError::kv(error, &bucket.name, key.as_str()).into()),
+        Err(error) => Err(OpError::kv(error, &bucket.name, key.as_str())),
     }
 }

@@ -1,5 +1,4 @@
-//! The check before an import that preserves history. A node of an older build would ignore the
-//! request to preserve it, so the cluster must have none.
+//! The check before an import that preserves history.
 
 use futures::future::BoxFuture;
 use minikv_model::auth::caller::Caller;
@@ -7,18 +6,13 @@ use minikv_model::auth::permit::Action;
 
 use crate::ops::{OpContext, OpError, authorize};
 
-/// A single node raises its cluster version, except in a dry run.
+/// Fails unless the caller may preserve history.
 pub fn prepare_import<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
-    is_dry_run: bool,
 ) -> BoxFuture<'a, Result<(), OpError>> {
     Box::pin(async move {
-        let service = authorize::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
-        if is_dry_run {
-            return Ok(());
-        }
-        let required = service.store().kv().require_preserving().await;
-        required.map_err(|error| OpError::kv(error, "", ""))
+        authorize::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
+        Ok(())
     })
 }

@@ -2,8 +2,6 @@
 //!
 //! Elsewhere: what counts as public (`auth::public_access`).
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use minikv_cluster::kv::{DirectoryPage, ListWindow};
 use minikv_model::auth::caller::Caller;
@@ -54,21 +52,6 @@ pub async fn explain_public_access(
         ..BucketRules::clone(bucket.rules())
     };
     Ok(PublicAccessDetails::new(&bucket.name, &rules))
-}
-
-/// The public buckets among those that the caller may list, keyed by name. For root, those of all
-/// tenants.
-pub async fn public_buckets(
-    ctx: &OpContext,
-    caller: &Caller,
-) -> Result<BTreeMap<String, PublicAccess>, OpError> {
-    let (mut all, mut next) = (BTreeMap::new(), Some(Bytes::new()));
-    while let Some(from) = next {
-        let page = public_bucket_page(ctx, caller, &ListWindow::FIRST.at(from)).await?;
-        all.extend(page.items);
-        next = page.next;
-    }
-    Ok(all)
 }
 
 /// A page of `public_buckets`.

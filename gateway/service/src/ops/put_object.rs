@@ -85,16 +85,8 @@ pub(super) struct StoredObject {
     conditions: Conditions,
 }
 
+/// `import` is set if the write is part of an import that the caller may make.
 pub fn put_object<'a>(
-    ctx: &'a OpContext,
-    caller: &'a Caller,
-    request: PutObject,
-) -> impl Future<Output = Result<PutReply, OpError>> {
-    put_object_with(ctx, caller, request, None)
-}
-
-/// Like `put_object`, as part of an import that the caller may make.
-pub fn put_object_with<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
     request: PutObject,

@@ -5,14 +5,12 @@
 //! objects may have ACLs, which are stored with the tags and must be preserved, or the request is
 //! an import, which must not replace tags that were set here.
 
-use minikv_cluster::kv::REPLACES_TAGS;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::import::{ImportRequest, are_tags_imported, mark_tags};
 use minikv_model::object::tags::Tags;
 
 use crate::ops::authorize::{self, Actions};
-use crate::ops::bucket_settings::require_version;
 use crate::ops::error::while_replaced;
 use crate::ops::version::{VersionAccess, acl_of};
 use crate::ops::{
@@ -54,11 +52,9 @@ async fn attempt(
         if import == Some(&ImportRequest::Copy) && !are_tags_imported(&version.new.tags) {
             return Err(OpError::Precondition {
                 condition: "the tags were set by an import",
-            }
-            .into());
+            });
         }
         imported = ImportFacts::from_version(&version);
-        require_version(bucket, REPLACES_TAGS).await?;
         let kept = acl_of(bucket, &version)?.encode_with(tags);
         kv.replace_tags(bucket, &version, mark_tags(kept, import.is_some()))
             .await
@@ -87,11 +83,11 @@ async fn attempt(
             })
         }
         // The ACL or the tags changed meanwhile.
-        Err(KvError::Refused(Refusal::PreconditionFailed)) => Err(OpError::Replaced.into()),
+        Err(KvError::Refused(Refusal::PreconditionFailed)) => Err(OpError::Replaced),
         Err(KvError::Refused(Refusal::NoSuchKey | Refusal::NoSuchVersion)) => {
             Err(access.why_absent().await)
         }
-        Err(error) => Err(OpError::kv(error, &bucket.name, key.as_str()).into()),
+        Err(error) => Err(OpError::kv(error, &bucket.name, key.as_str())),
     }
 }
 
@@ -115,7 +111,7 @@ mod tests {
             tags: tags.clone(),
             ..put("other", "key", 1)
         };
-        put_object(ctx, who, object).await.unwrap();
+        put_object(ctx, who, object, None).await.unwrap();
         let bucket = BucketRef::named("other");
         let policy = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Principal":"*","Action":"s3:PutObjectTagging",
             "Resource":"arn:aws:s3:::other/*","Condition":{"StringEquals":{"s3:ExistingObjectTag/open":"yes"}}}}"#;

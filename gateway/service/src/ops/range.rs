@@ -223,6 +223,7 @@ pub(super) async fn value_of(
     size: u64,
 ) -> Result<Bytes, OpError> {
     super::encryption::check_reader(ctx, bucket, record)?;
+    super::encryption::check_decrypt(bucket, record)?;
     let readable = Readable {
         bucket,
         version,

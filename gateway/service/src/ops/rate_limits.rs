@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::jobs::{JobProgress, Schedule};
-use minikv_cluster::kv::{IdentityView, Kv, TENANT_RATES, Tenant, TenantRates};
+use minikv_cluster::kv::{IdentityView, Kv, Tenant, TenantRates};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use parking_lot::Mutex;
@@ -81,9 +81,7 @@ pub async fn change_rate_limits(
 }
 
 async fn refresh(kv: &Kv, rates: &Rates) -> Result<(), KvError> {
-    if kv.cluster_version() >= TENANT_RATES {
-        rates.set_tenant_rates(kv.tenant_rates().await?);
-    }
+    rates.set_tenant_rates(kv.tenant_rates().await?);
     Ok(())
 }
 
@@ -97,7 +95,7 @@ pub fn follow_rate_limits(ctx: &OpContext, kv: &Kv) {
         let (kv, rates, read_at) = shared.clone();
         async move {
             rates.set_round_trip(kv.longest_round_trip());
-            let idle_at = kv.idle_directory().map(|at| (at, kv.cluster_version()));
+            let idle_at = kv.idle_directory();
             if idle_at.is_some() && idle_at == *read_at.lock() {
                 return Ok(JobProgress::Idle);
             }

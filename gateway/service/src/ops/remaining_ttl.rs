@@ -10,7 +10,7 @@ use crate::ops::authorize::AuthorizedBucket;
 use crate::ops::error::while_replaced;
 use crate::ops::get_object::read;
 use crate::ops::head_object::{find, permit};
-use crate::ops::{GetObject, GetReply, ObjectHead, OpContext, OpError, VersionError, VersionReply};
+use crate::ops::{GetObject, GetReply, ObjectHead, OpContext, OpError, VersionReply};
 use crate::store::Revision;
 
 /// The result of a read, and the time until the object expires, if it does.
@@ -20,7 +20,7 @@ pub async fn head_with_ttl(
     ctx: &OpContext,
     caller: &Caller,
     request: GetObject,
-) -> Result<WithTtl<VersionReply<ObjectHead>>, VersionError> {
+) -> Result<WithTtl<VersionReply<ObjectHead>>, OpError> {
     let (access, mut known) = permit(ctx, caller, &request).await?;
     let found = while_replaced(|| find(ctx, &access, &request, known.take())).await?;
     let found = VersionReply::new(found.head, &found.version);

@@ -42,16 +42,8 @@ pub struct PartReply {
     pub guard: Option<Guard>,
 }
 
+/// A request may repeat the encryption of its upload.
 pub async fn upload_part(
-    ctx: &OpContext,
-    caller: &Caller,
-    request: UploadPart,
-) -> Result<PartReply, OpError> {
-    upload_part_with(ctx, caller, request, &RequestedEncryption::Nothing).await
-}
-
-/// Like `upload_part`, for a request that may repeat the encryption of its upload.
-pub async fn upload_part_with(
     ctx: &OpContext,
     caller: &Caller,
     request: UploadPart,

@@ -9,8 +9,7 @@ use crate::ops::copy_source::{find_source, permit_source, readable};
 use crate::ops::error::while_replaced;
 use crate::ops::upload_part::{PartName, PartTarget};
 use crate::ops::{
-    CopySource, OpContext, OpError, PartReply, VersionError, VersionName, VersionReply,
-    VersionResult, authorize,
+    CopySource, OpContext, OpError, PartReply, VersionName, VersionReply, VersionResult, authorize,
 };
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::request_memory::MemoryNeed;
@@ -37,16 +36,8 @@ pub struct PartCopyReply {
     pub source_version: Option<VersionName>,
 }
 
+/// A request may repeat the encryption of its upload.
 pub async fn upload_part_copy(
-    ctx: &OpContext,
-    caller: &Caller,
-    request: UploadPartCopy,
-) -> VersionResult<PartCopyReply> {
-    upload_part_copy_with(ctx, caller, request, &RequestedEncryption::Nothing).await
-}
-
-/// Like `upload_part_copy`, for a request that may repeat the encryption of its upload.
-pub async fn upload_part_copy_with(
     ctx: &OpContext,
     caller: &Caller,
     request: UploadPartCopy,
@@ -73,7 +64,7 @@ pub async fn upload_part_copy_with(
             .map_err(OpError::from)?;
         let readable = readable(&source, &request.source, &version, &record);
         let content = readable.read(ctx, range).await?;
-        Ok::<_, VersionError>((version, content))
+        Ok::<_, OpError>((version, content))
     };
     let (version, content) = while_replaced(read).await?;
     let part = target.write(ctx, bucket.paced_copy(ctx, content)).await?;

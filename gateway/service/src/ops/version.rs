@@ -12,7 +12,8 @@ use minikv_model::object::record::{ListedRecord, ObjectRecord, PartRecord, Recor
 use minikv_model::object::tags::Tags;
 
 use crate::ops::authorize::{self, Actions, AuthorizedBucket, ResolvedBucket};
-use crate::ops::{Marker, OpContext, OpError, VersionError, VersionName};
+use crate::ops::version_name::shown_id;
+use crate::ops::{Marker, OpContext, OpError, VersionName};
 use crate::store::{Bucket, KvError, Part, Version, VersionSelector};
 use crate::tenancy::bucket::BucketRef;
 
@@ -70,7 +71,7 @@ impl<'a> VersionAccess<'a> {
 
     /// Like `find`, for the source of a copy. Looks up the source bucket unless it is the target
     /// bucket.
-    pub async fn find_source(
+    pub(crate) async fn find_source(
         target: &AuthorizedBucket<'a>,
         actions: VersionActions,
         named: BorrowedVersionRef<'a>,
@@ -103,14 +104,14 @@ impl<'a> VersionAccess<'a> {
 
     /// Looks up the version, which must be an object and not a delete marker. In the error
     /// response, only a header distinguishes a delete marker from a missing key.
-    pub async fn look_up(&self) -> Result<Version, VersionError> {
+    pub(crate) async fn look_up(&self) -> Result<Version, OpError> {
         let (bucket, key) = (&self.bucket, self.key.as_str());
         let found = bucket.store().version(bucket, key.as_bytes(), &self.which);
         self.accept(found.await)
     }
 
     /// Like `look_up`, with the result of a lookup that has already been made.
-    pub fn accept(&self, found: Result<Option<Version>, KvError>) -> Result<Version, VersionError> {
+    pub fn accept(&self, found: Result<Option<Version>, KvError>) -> Result<Version, OpError> {
         let (bucket, key) = (&self.bucket, self.key.as_str());
         let found = found.map_err(|error| OpError::kv(error, &bucket.name, key))?;
         let is_newest = self.which == VersionSelector::Current;
@@ -120,7 +121,7 @@ impl<'a> VersionAccess<'a> {
         };
         let is_missing = found.as_ref().is_none_or(|found| found.is_delete_marker);
         if is_newest && is_missing && bucket.reveals_only_absence(key) {
-            return Err(no_such_key(None).into());
+            return Err(no_such_key(None));
         }
         bucket.settle(key, found.as_ref())?;
         let Some(version) = found else {
@@ -132,7 +133,7 @@ impl<'a> VersionAccess<'a> {
                     version: self.asked.unwrap_or_default().to_owned(),
                 }
             };
-            return Err(bucket.absent(key, missing).into());
+            return Err(bucket.absent(key, missing));
         };
         if bucket.depends_on_listed_id(&self.which) {
             bucket
@@ -143,7 +144,7 @@ impl<'a> VersionAccess<'a> {
             return Ok(version);
         }
         let marker = Marker {
-            version: VersionName::shown(bucket, version.id, version.is_null),
+            version: shown_id(bucket, &version),
             modified_ms: version.modified_ms,
         };
         let error = if is_newest {
@@ -151,12 +152,12 @@ impl<'a> VersionAccess<'a> {
         } else {
             OpError::MarkerAsked { marker }
         };
-        Err(VersionError::new(bucket.absent(key, error), &version))
+        Err(bucket.absent(key, error))
     }
 
     /// Like `look_up`, for calls on a version's metadata. A GET treats a delete marker as a missing
     /// object (404). These calls address the marker itself, which has no such metadata (405).
-    pub async fn look_up_itself(&self) -> Result<Version, VersionError> {
+    pub(crate) async fn look_up_itself(&self) -> Result<Version, OpError> {
         let of_marker = |error| match error {
             OpError::NoSuchKey {
                 marker: Some(marker),
@@ -164,12 +165,12 @@ impl<'a> VersionAccess<'a> {
             } => OpError::MarkerAsked { marker },
             other => other,
         };
-        self.look_up().await.map_err(|error| error.map(of_marker))
+        self.look_up().await.map_err(of_marker)
     }
 
     /// Selects the version to change. If authorization depends on its tags or ID, this is exactly
     /// the version that was authorized.
-    pub async fn to_change(&self) -> Result<VersionSelector, VersionError> {
+    pub(crate) async fn to_change(&self) -> Result<VersionSelector, OpError> {
         if self.bucket.is_undecided() || self.bucket.depends_on_listed_id(&self.which) {
             Ok(VersionSelector::Id(self.look_up_itself().await?.id))
         } else {
@@ -178,10 +179,10 @@ impl<'a> VersionAccess<'a> {
     }
 
     /// Determines why a change found no version, which the core does not report.
-    pub async fn why_absent(&self) -> VersionError {
+    pub(crate) async fn why_absent(&self) -> OpError {
         match self.look_up_itself().await {
             Err(error) => error,
-            Ok(_) => OpError::Replaced.into(),
+            Ok(_) => OpError::Replaced,
         }
     }
 }

@@ -65,6 +65,11 @@ pub(super) fn client_id(version: &Version) -> String {
     preserved.unwrap_or_else(|| VersionName::of(version.id, version.is_null).to_string())
 }
 
+/// Like `client_id`, but `None` if the bucket has never had versioning.
+pub(super) fn shown_id(bucket: &Bucket, version: &Version) -> Option<String> {
+    VersionName::shown(bucket, version.id, version.is_null).map(|_| client_id(version))
+}
+
 /// Like `client_id`, for the version that a change concerns.
 pub(super) fn client_id_in(change: &KeyChange) -> String {
     let preserved = Preserved::read(&change.origin).and_then(|preserved| preserved.id);

@@ -180,7 +180,6 @@ impl ObjectWatch {
     }
 
     /// Like `next`, and adds to `objects` what the S3 event of each change may show to the caller.
-    #[doc(hidden)]
     pub async fn next_with(
         &mut self,
         ctx: &OpContext,

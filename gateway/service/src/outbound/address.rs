@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use http::Uri;
 use http::uri::Scheme;
+use minikv_model::object::network::host_and_port;
 
 /// Cloud metadata services that are not link-local: Alibaba, Azure, Oracle.
 const METADATA_V4: [Ipv4Addr; 3] = [
@@ -118,26 +119,18 @@ impl TargetUrl {
             _ => return Err(wrong("it must start with http:// or https://")),
         };
         let authority = uri.authority().ok_or_else(|| wrong("it has no host"))?;
-        let host = authority.host().trim_matches(['[', ']']);
-        if host.is_empty() {
-            return Err(wrong("it has no host"));
-        }
-        let port = match authority.port_u16() {
-            Some(0) => return Err(wrong("port 0 is not valid")),
-            Some(port) => port,
-            None if authority.as_str().len() != authority.host().len() => {
-                return Err(wrong("its port is not a number from 1 to 65535"));
-            }
-            None if is_https => 443,
-            None => 80,
-        };
+        let (host, port) = host_and_port(authority.as_str(), if is_https { 443 } else { 80 })
+            .filter(|(_, port)| *port != 0)
+            .ok_or_else(|| {
+                wrong("it needs a host, and any port must be a number from 1 to 65535")
+            })?;
         if let Ok(address) = host.parse() {
             check(address)?;
         }
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
         Ok(TargetUrl {
             is_https,
-            host: host.to_owned(),
+            host,
             port,
             authority: authority.as_str().to_owned(),
             path: path.to_owned(),
@@ -168,6 +161,19 @@ impl TargetUrl {
         } else {
             format!("{}:{}", self.host, self.port)
         }
+    }
+
+    /// Whether its host is this machine.
+    pub fn is_loopback(&self) -> bool {
+        match self.host().parse::<IpAddr>() {
+            Ok(address) => address.to_canonical().is_loopback(),
+            Err(_) => self.host().eq_ignore_ascii_case("localhost"),
+        }
+    }
+
+    /// Whether other machines can read what is sent to it.
+    pub fn is_exposed(&self) -> bool {
+        !self.is_https() && !self.is_loopback()
     }
 
     pub fn is_https(&self) -> bool {

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use minikv_cluster::kv::KeyChange;
 
 /// The number of concurrent requests. It drops to one after a pass that delivered nothing.
-pub const WORKERS: usize = 16;
+pub(crate) const WORKERS: usize = 16;
 
 /// Changes of one key, oldest first.
 pub type Queue = VecDeque<KeyChange>;
@@ -82,7 +82,7 @@ impl DeliveryAttempt {
     }
 
     /// Lets a thorough pass continue after one more failure.
-    pub fn excuse_failure(&mut self) {
+    pub(crate) fn excuse_failure(&mut self) {
         self.most_failures += usize::from(self.is_thorough);
     }
 

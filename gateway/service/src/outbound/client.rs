@@ -164,7 +164,7 @@ impl OutboundClient {
     }
 
     /// A guarded client with the same settings, for a URL taken from a response.
-    pub fn redirected(&self, url: TargetUrl) -> OutboundClient {
+    pub(crate) fn redirected(&self, url: TargetUrl) -> OutboundClient {
         let connector = Connector {
             is_guarded: true,
             ..self.connector.clone()

@@ -8,11 +8,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use minikv_cluster::kv::{ClusterVersion, TENANT_DESTINATIONS};
 use minikv_config::targets::{TargetOptions, TargetSettings, is_secret};
 use minikv_model::object::encryption::ring::{KeyRing, LOCKED};
+use minikv_model::object::json;
 use minikv_model::object::target_kind::TargetKind;
-use minikv_state::cluster_version::BROKER_TARGETS;
 use secrecy::ExposeSecret;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -110,7 +109,7 @@ impl Definition {
     }
 
     pub fn encode(&self) -> Bytes {
-        serde_json::to_vec(self).unwrap_or_default().into()
+        json::encode(self).into()
     }
 
     /// Returns `None` if the row cannot be decoded.
@@ -118,7 +117,7 @@ impl Definition {
         serde_json::from_slice(row).ok()
     }
 
-    pub fn has_token(&self) -> bool {
+    pub(crate) fn has_token(&self) -> bool {
         self.token.is_some()
     }
 
@@ -127,7 +126,7 @@ impl Definition {
     }
 
     /// Whether its events and rules are those of `minio_event`.
-    pub fn has_minio_format(&self) -> bool {
+    pub(crate) fn has_minio_format(&self) -> bool {
         self.is_broker()
             || self
                 .options
@@ -135,18 +134,7 @@ impl Definition {
                 .is_some_and(|format| format == "minio")
     }
 
-    /// The cluster version from which every node understands this row.
-    pub fn needed_version(&self) -> ClusterVersion {
-        if self.is_broker() || !self.options.is_empty() || !self.secrets.is_empty() {
-            BROKER_TARGETS
-        } else if self.tenants.is_unrestricted() {
-            ClusterVersion::FIRST
-        } else {
-            TENANT_DESTINATIONS
-        }
-    }
-
-    pub fn secret_names(&self) -> Vec<String> {
+    pub(crate) fn secret_names(&self) -> Vec<String> {
         let token = self.token.as_ref().map(|_| "token".to_owned());
         self.secrets.keys().cloned().chain(token).collect()
     }
@@ -201,7 +189,6 @@ mod tests {
         let options = [("token".to_owned(), "canary".to_owned())].into();
         let settings = TargetSettings::parse("hooks", "http://127.0.0.1:1/", &options).unwrap();
         let made = Definition::new(&settings, &ring(), 5).unwrap();
-        assert_eq!(made.needed_version(), ClusterVersion::FIRST);
         let row = made.encode();
         assert!(!String::from_utf8_lossy(&row).contains("canary"));
         let read = Definition::decode(&row).unwrap();
@@ -219,10 +206,7 @@ mod tests {
     fn golden_broker_target_opens_only_with_its_own_options() {
         let row = include_str!("golden/target-16.json").trim().as_bytes();
         let mut read = Definition::decode(row).unwrap();
-        assert_eq!(
-            (&*read.encode(), read.needed_version()),
-            (row, BROKER_TARGETS)
-        );
+        assert_eq!(&*read.encode(), row);
         let settings = read.settings("events:redis", &ring()).unwrap();
         assert_eq!(settings.value("password"), "canary");
         read.options

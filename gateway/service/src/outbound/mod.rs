@@ -60,7 +60,6 @@ use client::SendError;
 use definition::Definition;
 use delivery_queue::DeliveryCounts;
 use dropped::DropRecorder;
-use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{Kv, KvError, SharedTable};
 use parking_lot::Mutex;
 use rules::{ByTarget, by_target};
@@ -204,12 +203,6 @@ impl Outbound {
         let is_written = kv.put_shared_row(TABLE, key, revision, row).await?;
         self.look();
         Ok(is_written)
-    }
-
-    /// Whether this tenant's buckets may use the target. `None` if the target does not exist.
-    pub async fn allows(&self, name: &str, tenant: TenantId) -> Result<Option<bool>, KvError> {
-        let (known, _) = self.definition(name).await?;
-        Ok(known.map(|known| known.tenants.allows(tenant)))
     }
 
     /// Fails while rules refer to the target, unless `is_forced`. Their events then wait, as long

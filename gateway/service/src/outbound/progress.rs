@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
 use bytes::Bytes;
 use minikv_cluster::kv::{FeedToken, Kv, KvError, SharedTable};
+use minikv_model::object::json;
 use serde::{Deserialize, Serialize};
 
 const TABLE: SharedTable = SharedTable::Deliveries;
@@ -49,7 +50,7 @@ impl DeliveryProgress {
             token: BASE64URL.encode(self.token.to_bytes()),
             told: self.told.clone(),
         };
-        serde_json::to_vec(&row).unwrap_or_default().into()
+        json::encode(&row).into()
     }
 
     /// Returns `None` if the row cannot be decoded.

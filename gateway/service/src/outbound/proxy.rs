@@ -12,8 +12,9 @@ use std::net::IpAddr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::HeaderValue;
-use minikv_config::{Environment, IpNetwork};
+use minikv_config::Environment;
 use minikv_model::auth::canonical::decode;
+use minikv_model::object::network::IpNetwork;
 
 use super::address::TargetUrl;
 
@@ -48,7 +49,7 @@ impl Proxies {
 
     /// Returns the proxy for a URL, or `None` to connect directly. An invalid variable is an error
     /// only if it applies to this URL.
-    pub fn for_url(&self, url: &TargetUrl) -> Result<Option<Proxy>, String> {
+    pub(crate) fn for_url(&self, url: &TargetUrl) -> Result<Option<Proxy>, String> {
         let (name, value) = if url.is_https() {
             ("HTTPS_PROXY", &self.https)
         } else {
@@ -67,18 +68,11 @@ impl Proxies {
             )
         };
         match parse(value.trim()) {
-            Some(proxy) if is_loopback(&proxy.url) || !is_loopback(url) => Ok(Some(proxy)),
-            None if !is_loopback(url) => Err(invalid()),
+            Some(proxy) if proxy.url.is_loopback() || !url.is_loopback() => Ok(Some(proxy)),
+            None if !url.is_loopback() => Err(invalid()),
             // A proxy on another machine cannot reach a store on this one's loopback interface.
             _ => Ok(None),
         }
-    }
-}
-
-fn is_loopback(url: &TargetUrl) -> bool {
-    match url.host().parse::<IpAddr>() {
-        Ok(address) => address.to_canonical().is_loopback(),
-        Err(_) => url.host().eq_ignore_ascii_case("localhost"),
     }
 }
 
@@ -116,8 +110,8 @@ fn matches(entry: &str, url: &TargetUrl) -> bool {
     patterns.any(|pattern| match url.host().parse::<IpAddr>() {
         _ if pattern == "*" => true,
         Ok(address) => {
-            let network = pattern.trim_matches(['[', ']']).parse::<IpNetwork>();
-            network.is_ok_and(|network| network.contains(address))
+            let network = IpNetwork::parse(pattern.trim_matches(['[', ']']));
+            network.is_some_and(|network| network.contains_dual_stack(address))
         }
         Err(_) => {
             let domain = pattern.trim_start_matches('*').trim_matches('.');

@@ -109,7 +109,7 @@ impl RetryPolicy {
     }
 
     /// The same timeout with few attempts, for a check that a client waits for.
-    pub fn brief(self) -> RetryPolicy {
+    pub(crate) fn brief(self) -> RetryPolicy {
         RetryPolicy {
             attempts: self.attempts.min(FEW_ATTEMPTS),
             throttled_attempts: self.throttled_attempts.min(FEW_ATTEMPTS),

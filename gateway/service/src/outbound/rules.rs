@@ -30,7 +30,7 @@ pub struct SubscribedBucket {
 pub type SubscribedBuckets = BTreeMap<BucketId, SubscribedBucket>;
 pub type ByTarget = BTreeMap<String, SubscribedBuckets>;
 
-pub fn by_target(buckets: &[Bucket]) -> ByTarget {
+pub(crate) fn by_target(buckets: &[Bucket]) -> ByTarget {
     let mut targets = ByTarget::new();
     for bucket in buckets {
         let rules = match notification::of_settings(&bucket.settings) {
@@ -89,7 +89,7 @@ pub fn names(sources: &SubscribedBuckets, most: usize) -> Vec<String> {
 
 /// The rule that matches a change. A rule that names the event takes precedence over a `Put` rule
 /// from before cluster version 7.
-pub fn rule_of<'a>(
+pub(crate) fn rule_of<'a>(
     sources: &'a SubscribedBuckets,
     change: &KeyChange,
 ) -> Option<(&'a SubscribedBucket, &'a NotificationRule, EventName)> {
@@ -101,7 +101,7 @@ pub fn rule_of<'a>(
 }
 
 /// Like `rule_of`, for a target with MinIO's format.
-pub fn minio_rule_of<'a>(
+pub(crate) fn minio_rule_of<'a>(
     sources: &'a SubscribedBuckets,
     change: &KeyChange,
 ) -> Option<(&'a SubscribedBucket, &'a NotificationRule, EventName)> {

@@ -103,12 +103,12 @@ impl NotificationRulesCache {
     }
 
     /// The targets whose rules or definitions may have changed since the last call.
-    pub fn take_changed(&self) -> BTreeSet<String> {
+    pub(crate) fn take_changed(&self) -> BTreeSet<String> {
         std::mem::take(&mut self.index.write().changed)
     }
 
     /// Looks at the buckets whose rules refer to a target. `None` if there are none.
-    pub fn with_sources<T>(
+    pub(crate) fn with_sources<T>(
         &self,
         target: &str,
         look: impl FnOnce(&SubscribedBuckets) -> T,

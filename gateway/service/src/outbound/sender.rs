@@ -84,7 +84,7 @@ impl Sender {
         Ok(delivery)
     }
 
-    pub async fn send_test(&self, now_ms: u64) -> Result<(), SendError> {
+    pub(crate) async fn send_test(&self, now_ms: u64) -> Result<(), SendError> {
         let message = EventMessage::test();
         let Sender::Webhook(client, headers) = self else {
             return self.send(&message).await.map(drop);

@@ -6,7 +6,7 @@
 //! * the same addresses are rejected as for targets, both when a site is defined and on each
 //!   connection;
 //! * a bucket gets a site's store only if its tenant may use the site;
-//! * a bucket cannot start to use a destination that another tenant's bucket is replicated to.
+//! * a bucket cannot start to use a destination that another tenant's bucket is or was replicated to.
 
 use bytes::Bytes;
 use http::Method;
@@ -15,6 +15,7 @@ use minikv_cluster::kv::{Bucket, Kv, KvError, SharedTable};
 use minikv_config::Environment;
 use minikv_model::object::dates::rfc3339;
 use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::json;
 use minikv_model::object::notification::is_target_name;
 use minikv_model::object::replication::{Destination, Replication};
 use schemars::JsonSchema;
@@ -61,6 +62,16 @@ pub struct Site {
     created_ms: u64,
     #[serde(default, skip_serializing_if = "AllowedTenants::is_unrestricted")]
     tenants: AllowedTenants,
+}
+
+/// A tenant's use of a destination bucket, in the row with that bucket's name. It outlives the rules
+/// and the site, as the replicas do.
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Claim {
+    tenant: u64,
+    site: String,
+    endpoint: String,
+    access_key: String,
 }
 
 /// A site, as `minikv site ls` shows it.
@@ -132,7 +143,7 @@ impl Site {
     }
 
     fn encode(&self) -> Bytes {
-        serde_json::to_vec(self).unwrap_or_default().into()
+        json::encode(self).into()
     }
 
     /// Returns `None` if the row cannot be decoded.
@@ -189,6 +200,13 @@ fn restricted(name: &str) -> ChangeError {
     ))
 }
 
+fn taken(to: &Destination) -> ChangeError {
+    ChangeError::Denied(format!(
+        "another tenant replicates or has replicated to the bucket {} at the site {}; choose another destination bucket",
+        to.bucket, to.site
+    ))
+}
+
 impl Outbound {
     pub fn kv(&self) -> &Kv {
         &self.inner.kv
@@ -209,7 +227,7 @@ impl Outbound {
     }
 
     /// Returns a site's store for a bucket of `tenant`, and the row it was built from.
-    pub async fn site_for(
+    pub(crate) async fn site_for(
         &self,
         name: &str,
         tenant: TenantId,
@@ -222,7 +240,11 @@ impl Outbound {
     }
 
     /// Fails with `ChangeError::Denied` if the site exists and is restricted to other tenants.
-    pub async fn check_site_tenant(&self, name: &str, tenant: TenantId) -> Result<(), ChangeError> {
+    pub(crate) async fn check_site_tenant(
+        &self,
+        name: &str,
+        tenant: TenantId,
+    ) -> Result<(), ChangeError> {
         let row = self.inner.kv.shared_row(TABLE, name.as_bytes()).await?;
         match row.and_then(|row| Site::decode(&row.value)) {
             Some(site) if !site.tenants.allows(tenant) => Err(restricted(name)),
@@ -230,40 +252,53 @@ impl Outbound {
         }
     }
 
-    /// Fails with `ChangeError::Denied` if a rule of another tenant has this destination, also under
-    /// another site name. Disabled rules count, because their replicas are still there.
-    pub async fn check_destination_unused(
+    /// Records that `tenant` uses a destination. If `is_exclusive`, fails with `ChangeError::Denied`
+    /// if another tenant has used it, also under another site name.
+    pub(crate) async fn claim_destination(
         &self,
         to: &Destination,
         tenant: TenantId,
+        is_exclusive: bool,
     ) -> Result<(), ChangeError> {
-        let kv = &self.inner.kv;
+        let (kv, table) = (&self.inner.kv, SharedTable::Destinations);
         let (site, _) = self.read_site(&to.site).await?;
-        // Another access key may see other buckets under the same names.
-        let is_same =
-            |other: Site| other.endpoint == site.endpoint && other.access_key == site.access_key;
-        for (name, row) in kv.shared_rows(TABLE).await? {
-            if !Site::decode(&row).is_some_and(is_same) {
-                continue;
+        let own = Claim {
+            tenant: tenant.0,
+            site: to.site.clone(),
+            endpoint: site.endpoint,
+            access_key: site.access_key,
+        };
+        // Another access key may see other buckets under the same names. The site's name still
+        // identifies it after a change of its key or address.
+        let is_rival = |other: &Claim| {
+            other.tenant != own.tenant
+                && (other.site == own.site
+                    || (other.endpoint == own.endpoint && other.access_key == own.access_key))
+        };
+        let key = Bytes::copy_from_slice(to.bucket.as_bytes());
+        for _ in 0..MAX_TRIES {
+            let row = kv.shared_row(table, &key).await?;
+            let claims = row.as_ref().map(|row| serde_json::from_slice(&row.value));
+            let claims: Vec<Claim> = claims.unwrap_or(Ok(Vec::new())).map_err(|error| {
+                KvError::Damaged(format!("the record of a destination: {error}"))
+            })?;
+            if claims.contains(&own) {
+                return Ok(());
             }
-            let name = String::from_utf8_lossy(&name);
-            let is_taken = |bucket: &Bucket| {
-                bucket.tenant != tenant
-                    && destinations(bucket)
-                        .any(|used| used.site == name && used.bucket == to.bucket)
-            };
-            if sources::replicated(kv, Some(&name))
+            if is_exclusive && claims.iter().any(is_rival) {
+                return Err(taken(to));
+            }
+            let all = Vec::from_iter(claims.iter().chain([&own]));
+            let value = Some(json::encode(&all).into());
+            let revision = row.map_or(0, |row| row.revision);
+            if kv
+                .put_shared_row(table, key.clone(), revision, value)
                 .await?
-                .iter()
-                .any(is_taken)
             {
-                return Err(ChangeError::Denied(format!(
-                    "another tenant replicates to the bucket {} at the site {}; choose another destination bucket",
-                    to.bucket, to.site
-                )));
+                return Ok(());
             }
         }
-        Ok(())
+        Err(too_fast().into())
     }
 
     /// Defines or replaces a site. Returns whether it already existed, and its tenants.

@@ -31,11 +31,11 @@ impl SlotPool {
         }
     }
 
-    pub fn for_requests() -> SlotPool {
+    pub(crate) fn for_requests() -> SlotPool {
         SlotPool::new(memory::budget() / 16 / REQUEST_BYTES)
     }
 
-    pub fn for_streams() -> SlotPool {
+    pub(crate) fn for_streams() -> SlotPool {
         SlotPool::new(memory::budget() / 8 / STREAM_BYTES)
     }
 

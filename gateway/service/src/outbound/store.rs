@@ -32,8 +32,6 @@ pub use super::request::StoreRequest;
 use super::retry::{Backoff, RetryPolicy, Transient};
 use super::stall::{Activity, ResponseBody};
 use super::xml::Element;
-#[allow(deprecated, reason = "keeps a released path")]
-pub use crate::release_0_2::Keys;
 
 const MAX_REDIRECTS: u32 = 3;
 const MAX_ERROR_BYTES: usize = 16 << 20;

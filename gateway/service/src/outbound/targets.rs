@@ -83,7 +83,6 @@ pub async fn define(
         let (known, revision) = outbound.definition(&settings.name).await?;
         let stored = known.as_ref().map(|known| &known.tenants);
         definition.tenants = AllowedTenants::resolve(kv, tenants, stored).await?;
-        kv.require_version(definition.needed_version()).await?;
         if outbound
             .write(&settings.name, revision, Some(definition.encode()))
             .await?
@@ -141,7 +140,6 @@ pub async fn follow_variables(
         if let Some(wanted) = &mut wanted {
             let stored = known.as_ref().map(|known| &known.tenants);
             wanted.tenants = AllowedTenants::resolve(kv, &[], stored).await?;
-            kv.require_version(wanted.needed_version()).await?;
         }
         if outbound
             .write(name, revision, wanted.as_ref().map(Definition::encode))

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{Kv, TENANT_DESTINATIONS};
+use minikv_cluster::kv::Kv;
 use minikv_model::auth::principal::DEFAULT_TENANT;
 use serde::{Deserialize, Serialize};
 
@@ -53,8 +53,7 @@ impl AllowedTenants {
         Ok(AllowedTenants(tenants?.into_iter().collect()))
     }
 
-    /// `choose`, with the directory's tenants. A restriction requires a minimum cluster version,
-    /// because older nodes would ignore it.
+    /// `choose`, with the directory's tenants.
     pub(super) async fn resolve(
         kv: &Kv,
         names: &[String],
@@ -65,20 +64,16 @@ impl AllowedTenants {
             let found = kv.identities(|view| view.tenant_named(name)).await?;
             ids.extend(found.map(|tenant| (name.clone(), tenant.id)));
         }
-        let chosen = AllowedTenants::choose(names, stored, |name| {
+        AllowedTenants::choose(names, stored, |name| {
             ids.get(name).copied().ok_or_else(|| {
                 ChangeError::Invalid(format!(
                     "tenant `{name}` does not exist; `minikv tenant ls` lists all tenants"
                 ))
             })
-        })?;
-        if !chosen.is_unrestricted() {
-            kv.require_version(TENANT_DESTINATIONS).await?;
-        }
-        Ok(chosen)
+        })
     }
 
-    pub fn is_unrestricted(&self) -> bool {
+    pub(crate) fn is_unrestricted(&self) -> bool {
         self.0.is_empty()
     }
 

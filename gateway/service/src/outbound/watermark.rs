@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
 use bytes::Bytes;
 use minikv_cluster::kv::{FeedToken, Kv, KvError, SharedTable};
+use minikv_model::object::json;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -19,7 +20,7 @@ use super::progress::{self, DeliveryProgress};
 const TABLE: SharedTable = SharedTable::Deliveries;
 /// The rows for notifications and for replication. Older versions ignore these names.
 pub const TARGETS: &str = "/targets";
-pub const LINKS: &str = "/links";
+pub(crate) const LINKS: &str = "/links";
 /// The number of queues that fit into a row.
 pub const MAX_LISTED: usize = 20_000;
 
@@ -60,7 +61,7 @@ impl Watermark {
             token: BASE64URL.encode(self.token.to_bytes()),
             except: self.except.clone(),
         };
-        serde_json::to_vec(&row).unwrap_or_default().into()
+        json::encode(&row).into()
     }
 
     fn decode(row: &[u8]) -> Option<Watermark> {

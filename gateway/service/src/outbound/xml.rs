@@ -3,6 +3,9 @@
 //! Do not use it for request bodies (`request_xml` in the S3 crate). It ignores a DOCTYPE, all
 //! attributes, and any text outside the root. If there are several roots, it returns the last. It
 //! does not limit the number of elements.
+//!
+//! A conforming tree parser such as `roxmltree` cannot do this job: it rejects the references to
+//! control characters with which S3 and minikv list some keys.
 
 use minikv_model::auth::canonical::decode;
 use quick_xml::Reader;
@@ -26,25 +29,15 @@ impl Element {
     /// `None` when the document is not well-formed.
     pub fn parse(xml: &str) -> Option<Element> {
         let mut reader = Reader::from_str(xml);
+        reader.config_mut().expand_empty_elements = true;
         let mut open = vec![Element::default()];
         loop {
             match reader.read_event().ok()? {
-                Event::Start(tag) => {
-                    if open.len() > MAX_DEPTH {
-                        return None;
-                    }
-                    open.push(Element {
-                        name: local(tag.local_name().as_ref()),
-                        ..Element::default()
-                    });
-                }
-                Event::Empty(tag) => {
-                    let name = local(tag.local_name().as_ref());
-                    open.last_mut()?.children.push(Element {
-                        name,
-                        ..Element::default()
-                    });
-                }
+                Event::Start(_) if open.len() > MAX_DEPTH => return None,
+                Event::Start(tag) => open.push(Element {
+                    name: String::from_utf8_lossy(tag.local_name().as_ref()).into_owned(),
+                    ..Element::default()
+                }),
                 Event::End(_) => {
                     let done = open.pop()?;
                     open.last_mut()?.children.push(done);
@@ -78,10 +71,6 @@ impl Element {
     }
 }
 
-fn local(name: &[u8]) -> String {
-    String::from_utf8_lossy(name).into_owned()
-}
-
 /// Escapes text for use between tags.
 pub fn escaped(text: &str) -> String {
     partial_escape(text).into_owned()
@@ -101,11 +90,12 @@ mod tests {
     #[test]
     fn parses_escaped_keys_and_rejects_malformed_documents() {
         let xml = "<?xml version=\"1.0\"?><List xmlns=\"http://s3\"><Item><Key>a&amp;b&#x20;&lt;c</Key></Item>\
-                   <Item><Key>d</Key></Item><More/></List>";
+                   <Item><Key>d&#x1;</Key></Item><More/></List>";
         let root = Element::parse(xml).unwrap();
         assert_eq!(root.name, "List");
         let keys: Vec<&str> = root.all("Item").map(|item| item.text_of("Key")).collect();
-        assert_eq!(keys, ["a&b <c", "d"]);
+        assert_eq!(keys, ["a&b <c", "d\u{1}"]);
+        assert_eq!(root.all("More").count(), 1);
         assert_eq!(root.text_of("Absent"), "");
         assert_eq!(Element::parse("<a><b></a>"), None);
         assert_eq!(Element::parse(&"<a>".repeat(100)), None);

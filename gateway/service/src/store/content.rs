@@ -136,7 +136,7 @@ impl ContentBytes {
     }
 
     /// Converts content that was read into a payload to write, for a copy.
-    pub fn into_payload(self) -> Payload {
+    pub(crate) fn into_payload(self) -> Payload {
         match self {
             ContentBytes::Bytes(bytes) => Payload::from_bytes(bytes),
             ContentBytes::Stream { first, rest, len } => Payload::new(

@@ -16,7 +16,7 @@ pub async fn read(kv: &Kv, bucket: &Bucket, change: &KeyChange) -> Result<EventO
 }
 
 /// A change of tags has only the stored size, which may not be the one that clients see.
-pub fn without_version(change: &KeyChange) -> EventObject {
+pub(crate) fn without_version(change: &KeyChange) -> EventObject {
     match change.kind {
         ChangeKind::Tags => EventObject::default(),
         _ => EventObject::from_change(change),

@@ -213,7 +213,7 @@ impl GatewayStore {
     }
 
     /// Ends all current and future followers. Called at shutdown.
-    pub fn end_followers(&self) {
+    pub(crate) fn end_followers(&self) {
         let mut state = self.tail.state.lock();
         state.has_ended = true;
         Tail::cut(&mut state);

@@ -155,7 +155,7 @@ impl Md5Stream {
     }
 
     /// Leaves the last frame, which another upload may take into its batch.
-    pub async fn hash_all_but_last(&mut self) -> Result<(), KvError> {
+    pub(crate) async fn hash_all_but_last(&mut self) -> Result<(), KvError> {
         self.hash_all_but(1).await.map(drop)
     }
 

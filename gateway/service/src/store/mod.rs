@@ -109,8 +109,4 @@ impl GatewayStore {
     pub fn kv(&self) -> &Kv {
         &self.kv
     }
-
-    pub async fn root_credentials(&self) -> Result<Credentials, KvError> {
-        self.kv.root_credentials().await
-    }
 }

@@ -107,7 +107,6 @@ impl Payload {
     }
 
     /// Starts to record how much is read.
-    #[doc(hidden)]
     pub fn track(&mut self) -> Arc<UploadProgress> {
         self.progress.get_or_insert_default().clone()
     }

@@ -88,7 +88,7 @@ impl GatewayStore {
     }
 
     /// Up to `request.max` open uploads.
-    pub async fn scan_uploads(
+    pub(crate) async fn scan_uploads(
         &self,
         bucket: &Bucket,
         request: UploadsRequest,
@@ -102,7 +102,7 @@ impl GatewayStore {
 
     /// A consistent view of all parts of an upload. Restarts if the upload's counter changes
     /// between pages.
-    pub async fn all_parts(
+    pub(crate) async fn all_parts(
         &self,
         bucket: &Bucket,
         key: &[u8],

@@ -32,7 +32,7 @@ impl<T> Sleepers<T> {
     }
 
     /// Removes and returns those whose filter matches this key.
-    pub fn take_matching(&mut self, bucket: BucketId, key: &Bytes) -> Vec<T> {
+    pub(crate) fn take_matching(&mut self, bucket: BucketId, key: &Bytes) -> Vec<T> {
         let mut matching = Vec::new();
         for bucket in [None, Some(bucket)] {
             // Every remaining prefix of the key is also a prefix of the bound, and sorts before it.

@@ -148,7 +148,6 @@ impl RequestLimiter {
     }
 
     /// Memory for the body of a request that needs no slot. `None` means SlowDown.
-    #[doc(hidden)]
     pub async fn reserve_unauthenticated(&self, bytes: u64) -> Option<Reservation> {
         self.0
             .memory
@@ -262,7 +261,6 @@ impl AdmissionSlot {
     }
 
     /// Whether the request's turn or memory did not come in time.
-    #[doc(hidden)]
     pub fn was_rejected(&self) -> bool {
         self.0.was_rejected.load(Ordering::Relaxed)
     }
@@ -345,7 +343,6 @@ impl AdmissionSlot {
 
     /// Returns the reservations, which the caller keeps until the response of `len` bytes has been
     /// sent. A download gives up its slot, because it will mostly wait for its client.
-    #[doc(hidden)]
     pub fn begin_response(&self, len: Option<u64>) -> Vec<Reservation> {
         let mut held = self.0.held.lock();
         if held.reservation(Purpose::Download).is_some() {
@@ -358,7 +355,6 @@ impl AdmissionSlot {
     }
 
     /// Gives up the slot and the memory of a watch.
-    #[doc(hidden)]
     pub fn begin_unbounded_response(&self) {
         self.lend();
         self.0.held.lock().memory.clear();
@@ -373,7 +369,6 @@ impl AdmissionSlot {
     }
 
     /// The limit for `len` bytes that have arrived. If the caller is unknown yet, they are counted later.
-    #[doc(hidden)]
     pub fn upload_limit(&self, len: usize) -> Option<&Arc<Bandwidth>> {
         if self.0.bandwidth.get().is_none() {
             self.0.unpaced.fetch_add(len, Ordering::Relaxed);
@@ -381,7 +376,6 @@ impl AdmissionSlot {
         Some(&self.0.bandwidth.get()?.upload)
     }
 
-    #[doc(hidden)]
     pub fn download_limit(&self) -> Option<&Arc<Bandwidth>> {
         Some(&self.0.bandwidth.get()?.download)
     }

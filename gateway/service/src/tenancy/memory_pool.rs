@@ -99,7 +99,7 @@ impl MemoryPool {
         self.size / (HELD_PER_FREE + 1) * HELD_PER_FREE
     }
 
-    pub fn try_reserve(self: &Arc<Self>, holder: Holder, bytes: u64) -> Option<Reservation> {
+    pub(crate) fn try_reserve(self: &Arc<Self>, holder: Holder, bytes: u64) -> Option<Reservation> {
         self.take(holder, bytes, false)
     }
 

@@ -184,7 +184,6 @@ impl Rates {
 
     /// Counts the other keys of an admitted request that has `keys` of them, and waits until the limits
     /// allow them. Fails while an earlier batch has not been paid for.
-    #[doc(hidden)]
     pub async fn take_batch(&self, caller: &Principal, keys: usize) -> Result<(), RateLimited> {
         if keys <= 1 || caller.role == PrincipalRole::Nobody {
             return Ok(());
@@ -207,7 +206,6 @@ impl Rates {
     }
 
     /// The bandwidth that this caller uses in a bucket of `owner`.
-    #[doc(hidden)]
     pub fn bandwidth(&self, caller: &Principal, owner: TenantId) -> TenantBandwidth {
         let tenant = match caller.role {
             PrincipalRole::Nobody => public_of(owner),
@@ -221,7 +219,6 @@ impl Rates {
     }
 
     /// Limits an anonymous request whose bucket was not known at its admission.
-    #[doc(hidden)]
     pub async fn limit_anonymous(&self, slot: &AdmissionSlot, owner: TenantId) {
         slot.limit_bandwidth(self.bandwidth(Principal::nobody(), owner))
             .await;
@@ -229,7 +226,6 @@ impl Rates {
 
     /// Like `take`. A request that came with an admission slot also waits for its tenant's turn, and
     /// becomes subject to the tenant's bandwidth limit. `owner` comes from `ops::public_owner`.
-    #[doc(hidden)]
     pub async fn admit(
         &self,
         request: &Parts,

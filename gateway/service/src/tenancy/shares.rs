@@ -160,7 +160,7 @@ impl Shares {
         }
     }
 
-    pub fn note_arrival(&mut self, tenant: TenantId, now: Instant) {
+    pub(crate) fn note_arrival(&mut self, tenant: TenantId, now: Instant) {
         self.arrivals.record(tenant, now);
     }
 

@@ -67,7 +67,10 @@ pub fn may_name_tenants(who: &Principal) -> bool {
 }
 
 /// The tenant with this name, unless it belongs to the server itself.
-pub fn find_tenant(view: &IdentityView<'_>, name: &str) -> Result<Option<Tenant>, EngineError> {
+pub(crate) fn find_tenant(
+    view: &IdentityView<'_>,
+    name: &str,
+) -> Result<Option<Tenant>, EngineError> {
     Ok(view.tenant_named(name)?.filter(|_| !is_system(name)))
 }
 
@@ -86,7 +89,10 @@ pub fn bucket_of_tenant(
 }
 
 /// The bucket that root calls `name`: its directory name, or `TENANT:BUCKET`.
-pub fn bucket_for_root(view: &IdentityView<'_>, name: &str) -> Result<Option<Bucket>, EngineError> {
+pub(crate) fn bucket_for_root(
+    view: &IdentityView<'_>,
+    name: &str,
+) -> Result<Option<Bucket>, EngineError> {
     let Some((tenant, name)) = name.split_once(':') else {
         return view.bucket(name);
     };

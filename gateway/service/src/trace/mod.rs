@@ -86,23 +86,13 @@ impl Default for Requests {
     /// Creates an instance that has no collector and does not resolve bucket names or keys.
     fn default() -> Requests {
         let named = Arc::new(|_: &str, _: &str| Default::default());
-        Requests::start(&Telemetry::default(), 0, false, named)
+        Requests::start(&Telemetry::default(), 0, false, named, &Default::default())
     }
 }
 
 impl Requests {
     /// `node`: this server's ID in the resource of its traces.
     pub fn start(
-        telemetry: &Telemetry,
-        node: u64,
-        https: bool,
-        named: Arc<BucketKeyResolver>,
-    ) -> Requests {
-        Requests::start_as_job(telemetry, node, https, named, &Jobs::default())
-    }
-
-    /// Like `start`, and reports failed exports to `jobs`.
-    pub fn start_as_job(
         telemetry: &Telemetry,
         node: u64,
         https: bool,

@@ -42,14 +42,14 @@ impl Default for Recent {
 }
 
 struct Ring {
-    places: Box<[Mutex<Option<Box<RequestRecord>>>]>,
+    slots: Box<[Mutex<Option<Box<RequestRecord>>>]>,
     next: AtomicUsize,
 }
 
 impl Default for Ring {
     fn default() -> Ring {
         Ring {
-            places: (0..KEPT).map(|_| Mutex::new(None)).collect(),
+            slots: (0..KEPT).map(|_| Mutex::new(None)).collect(),
             next: AtomicUsize::new(0),
         }
     }
@@ -59,11 +59,11 @@ impl Ring {
     fn add(&self, handled: Box<RequestRecord>) {
         let place = self.next.fetch_add(1, Ordering::Relaxed) % KEPT;
         // The replaced entry is dropped after the lock is released.
-        let _before = self.places[place].lock().replace(handled);
+        let _before = self.slots[place].lock().replace(handled);
     }
 
     fn find(&self, number: u64) -> Option<RequestRecord> {
-        self.places.iter().find_map(|place| {
+        self.slots.iter().find_map(|place| {
             let place = place.lock();
             let found = place.as_ref()?;
             (found.recording.number() == number).then(|| RequestRecord::clone(found))
@@ -73,7 +73,7 @@ impl Ring {
     /// The time since which the ring holds every request. `None` if nothing has been dropped yet.
     fn since(&self) -> Option<Instant> {
         let next = self.next.load(Ordering::Relaxed);
-        let oldest = self.places[next % KEPT].lock();
+        let oldest = self.slots[next % KEPT].lock();
         let ended = |oldest: &RequestRecord| oldest.recording.began() + oldest.took;
         oldest.as_deref().map(ended)
     }
@@ -118,7 +118,7 @@ mod tests {
 
     fn requests() -> Requests {
         let named = Arc::new(|_: &str, path: &str| (path.to_owned(), String::new()));
-        Requests::start(&Default::default(), 1, false, named)
+        Requests::start(&Default::default(), 1, false, named, &Default::default())
     }
 
     async fn handle(requests: &Requests, number: u64, status: u16) {

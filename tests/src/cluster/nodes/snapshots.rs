@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
-use minikv_core::env::Env;
-use minikv_core::env::net::{Net, NotSent, TrafficClass};
-use minikv_core::env::sim::{Scope, SimDisk};
-use minikv_core::node::Node;
+use minikv_base::env::Env;
+use minikv_base::env::net::{Net, NotSent, TrafficClass};
+use minikv_node::Node;
+use minikv_sim::{Scope, SimDisk};
 
 use super::{CAPACITY, Nodes, options, usual_latency};
 use crate::cluster::rare_states::RareState;

@@ -95,7 +95,6 @@ pub trait Disk: Send + Sync + 'static {
         Ok(0)
     }
     /// The pool and the disks that hold `dir`. Does not wake a sleeping disk.
-    #[doc(hidden)]
     fn backing(&self, dir: &Path) -> io::Result<Backing> {
         Ok(Backing::new(self.device(dir)?, []))
     }
@@ -117,7 +116,6 @@ pub trait Disk: Send + Sync + 'static {
         None
     }
     /// Whether the files exist only in this process.
-    #[doc(hidden)]
     fn is_in_memory(&self) -> bool {
         false
     }
@@ -160,7 +158,6 @@ pub trait File: Send + Sync + 'static {
         Box::pin(std::future::ready(()))
     }
     /// Like `readable`, directly before a read of these bytes, whose time may depend on them.
-    #[doc(hidden)]
     fn readable_at(&self, _at: u64, _len: u64) -> BoxFuture<'_, ()> {
         self.readable()
     }

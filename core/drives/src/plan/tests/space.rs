@@ -59,7 +59,7 @@ fn reported(space: &DriveSpace, packs: &[StoredPack]) -> String {
     if is_stalled(space, packs, space.topology.needed) {
         survey.rebuilding_bytes = 0;
     }
-    obstacle(space, &PackTotals::new(&[survey])).unwrap_or_default()
+    obstacle(space, &PackTotals::new(&[survey]), None).unwrap_or_default()
 }
 
 #[track_caller]

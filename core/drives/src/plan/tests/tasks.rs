@@ -5,9 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::*;
 use crate::plan::health::must_move;
 use crate::plan::placement::place;
-use crate::plan::tasks::{PackTasks, SlotMoves, TaskInputs, domains_of, plan, repair_moves};
+use crate::plan::tasks::{PackTasks, SlotMoves, TaskInputs, domains_of, repair_moves, scan};
 
 const SIX: [u64; 6] = [1, 2, 3, 4, 5, 6];
+
+fn plan(view: &dyn minikv_storage::engine::View, inputs: &TaskInputs) -> PackTasks {
+    let threshold = crate::plan::garbage::optional_threshold(inputs.topology);
+    scan(view, inputs, threshold).unwrap().tasks
+}
 
 fn inputs(topology: &Topology) -> TaskInputs<'_> {
     TaskInputs {
@@ -21,7 +26,7 @@ fn inputs(topology: &Topology) -> TaskInputs<'_> {
 }
 
 fn planned(topology: &Topology, packs: &[StoredPack]) -> PackTasks {
-    plan(&rows(packs), &inputs(topology)).unwrap()
+    plan(&rows(packs), &inputs(topology))
 }
 
 fn indexes(packs: &[StoredPack]) -> Vec<u64> {
@@ -256,7 +261,7 @@ fn packs_of_another_scheme_are_converted_and_degraded_ones_come_first() {
         convert_to: Some(scheme("4+2")),
         ..inputs(&topology)
     };
-    assert_eq!(repacks(&plan(&rows(&packs), &inputs).unwrap()), [[3], [2]]);
+    assert_eq!(repacks(&plan(&rows(&packs), &inputs)), [[3], [2]]);
 }
 
 #[test]
@@ -270,7 +275,7 @@ fn packs_are_not_converted_to_a_parity_that_they_never_had() {
         convert_to: Some(scheme("3+3")),
         ..inputs(&topology)
     };
-    assert_eq!(repacks(&plan(&rows(&packs), &inputs).unwrap()), [[2]]);
+    assert_eq!(repacks(&plan(&rows(&packs), &inputs)), [[2]]);
 }
 
 #[test]
@@ -290,7 +295,7 @@ fn small_packs_are_merged_sixteen_of_a_size_at_a_time() {
         merges: false,
         ..inputs(&topology)
     };
-    assert!(plan(&rows(&packs), &busy).unwrap().is_empty());
+    assert!(plan(&rows(&packs), &busy).is_empty());
 }
 
 #[test]
@@ -355,7 +360,7 @@ fn groups_do_not_all_move_fragments_to_the_same_drive() {
     let first_destination = |seed| {
         let mut inputs = inputs(&topology);
         inputs.seed = seed;
-        plan(&packs, &inputs).unwrap().rebalance[0].1[0].1
+        plan(&packs, &inputs).rebalance[0].1[0].1
     };
     assert_eq!(
         (0..64)
@@ -407,7 +412,7 @@ fn sixty_four_groups_fill_a_hundred_drives_evenly() {
             seed: seed as u64,
             ..inputs(&topology)
         };
-        for (pack, moves) in plan(&rows(packs), &inputs).unwrap().rebalance {
+        for (pack, moves) in plan(&rows(packs), &inputs).rebalance {
             let pack = &mut packs[pack.id.0.index as usize];
             account(&mut topology, pack, -1);
             carry_out(&topology, pack, &moves);

@@ -17,7 +17,7 @@ use super::plan::SegmentId;
 /// The location index, with one segment's items listed in advance. A stale list is harmless: items
 /// that have since been dropped or moved are skipped.
 pub(super) struct SegmentListing {
-    places: LocationIndex,
+    locations: LocationIndex,
     items: Vec<(LogItem, LogLocation)>,
 }
 
@@ -29,8 +29,8 @@ impl SegmentListing {
         let store = store.clone();
         task::blocking(move || {
             let items = live_items(&store, id)?;
-            let places = store.places.clone();
-            Ok(SegmentListing { places, items })
+            let locations = store.locations.clone();
+            Ok(SegmentListing { locations, items })
         })
         .await
     }
@@ -43,20 +43,21 @@ fn live_items(
     let (stream, number) = id;
     let mut items = Vec::new();
     for (item, position) in store.log.contents_blocking(stream, number) {
-        let place = store.places.get(&item)?;
-        let here = place.filter(|place| (place.stream, place.position) == (stream, position));
-        items.extend(here.map(|place| (item, place)));
+        let location = store.locations.get(&item)?;
+        let here =
+            location.filter(|location| (location.stream, location.position) == (stream, position));
+        items.extend(here.map(|location| (item, location)));
     }
-    if items.len() as u64 >= store.places.live(stream, number).items {
+    if items.len() as u64 >= store.locations.live(stream, number).items {
         return Ok(items);
     }
-    let all = store.places.items_in(&[id])?;
+    let all = store.locations.items_in(&[id])?;
     Ok(all.into_values().flatten().collect())
 }
 
 impl Liveness for SegmentListing {
     fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64) {
-        self.places.live_in(stream, segment)
+        self.locations.live_in(stream, segment)
     }
 
     fn live_items(&self, _: Stream, _: u32) -> Result<Vec<(LogItem, LogLocation)>, Cause> {
@@ -64,6 +65,6 @@ impl Liveness for SegmentListing {
     }
 
     fn relocate(&self, item: &LogItem, from: LogLocation, to: LogLocation) -> Result<bool, Cause> {
-        self.places.relocate(item, from, to)
+        self.locations.relocate(item, from, to)
     }
 }

@@ -72,8 +72,8 @@ impl Compaction {
             let usage = SegmentUsage {
                 id: (stream, number),
                 length: u64::from(segment.length),
-                live: store.places.live(stream, number),
-                dropped: store.places.dropped(stream, number),
+                live: store.locations.live(stream, number),
+                dropped: store.locations.dropped(stream, number),
                 is_tracked: stream == Stream::Blob && number >= self.first_tracked,
             };
             if segment.needed {
@@ -139,7 +139,7 @@ impl Node {
         let mut segments = self.delete_unneeded(goal).await?;
         stuck.retain(|(stream, number), (since, items)| {
             since.elapsed() < STUCK_RETRY_DELAY
-                && self.store.places.live(*stream, *number).items == *items
+                && self.store.locations.live(*stream, *number).items == *items
         });
         segments.retain(|segment| is_eligible(segment.id) && !stuck.contains_key(&segment.id));
         let spare = self.log.measure_room().map_err(log_failed)?.spare();
@@ -191,7 +191,7 @@ impl Node {
             if self.empty(victim).await? {
                 emptied.push(victim.id);
             } else {
-                let left = self.store.places.live(victim.id.0, victim.id.1).items;
+                let left = self.store.locations.live(victim.id.0, victim.id.1).items;
                 stuck.insert(victim.id, (clock::now(), left));
             }
             room = self.log.measure_room().map_err(log_failed)?;
@@ -253,7 +253,10 @@ impl Node {
     }
 
     pub(crate) fn live_in(&self, segment: &SegmentInfo) -> u64 {
-        self.store.places.live(segment.stream, segment.number).bytes
+        self.store
+            .locations
+            .live(segment.stream, segment.number)
+            .bytes
     }
 
     /// Makes checkpoints, so that no meta segment is kept only for entries that no checkpoint covers yet.
@@ -293,7 +296,7 @@ async fn unlink_dead(store: &LocalStore, dead: &[SegmentId]) -> Result<usize, Kv
         if is_recorded(store, (stream, number))
             && store.log.unlink(stream, number).await.map_err(log_failed)?
         {
-            store.places.forget_segment(stream, number);
+            store.locations.forget_segment(stream, number);
             deleted += 1;
         }
     }
@@ -303,12 +306,12 @@ async fn unlink_dead(store: &LocalStore, dead: &[SegmentId]) -> Result<usize, Kv
 /// Whether the durable checkpoint of the location index covers the whole segment, and the index
 /// references nothing in it.
 fn is_recorded(store: &LocalStore, (stream, number): SegmentId) -> bool {
-    let complete = store.places.complete();
+    let complete = store.locations.complete();
     let upto = match stream {
         Stream::Meta => complete.meta,
         Stream::Blob => complete.blob,
     };
-    upto.segment() > number && !store.places.references(stream, number)
+    upto.segment() > number && !store.locations.references(stream, number)
 }
 
 #[cfg(feature = "planted")]

@@ -12,9 +12,10 @@ use minikv_sim::{SimDisk, run};
 use minikv_storage::log::Stream;
 
 use super::Goal;
-use crate::cluster_tests::Nodes;
-use crate::tests::{get, make_bucket, new, put};
-use crate::{Node, NodeOptions, Upkeep, UpkeepReport, sim_tests};
+use crate::tests::cluster::Nodes;
+use crate::tests::simulated;
+use crate::tests::single_node::{get, make_bucket, new, put};
+use crate::{Node, NodeOptions, Upkeep, UpkeepReport};
 
 const SEGMENT: usize = 256 << 10;
 const CAPACITY: u64 = 6 << 20;
@@ -30,7 +31,7 @@ fn configure(options: &mut NodeOptions) {
 }
 
 async fn start(disk: &SimDisk) -> Arc<Node> {
-    let mut options = sim_tests::options();
+    let mut options = simulated::options();
     configure(&mut options);
     Node::start(disk.env(), options).await.unwrap()
 }
@@ -104,7 +105,7 @@ async fn refills_after_deletes(node: &Node, nth: usize, size: usize) {
 fn full_disk_accepts_objects_again_after_scattered_deletes() {
     for (nth, size) in [(7, CHUNKED), (50, CHUNKED), (7, INLINE)] {
         run(1, async move {
-            let disk = sim_tests::disk(1);
+            let disk = simulated::disk(1);
             disk.set_capacity(CAPACITY);
             let node = start(&disk).await;
             refills_after_deletes(&node, nth, size).await;
@@ -157,8 +158,8 @@ async fn compact(node: &Arc<Node>) -> UpkeepReport {
 #[test]
 fn compact_reports_unreleased_bytes_and_reclaims_them_after_the_delay() {
     run(1, async {
-        let disk = sim_tests::disk(1);
-        let mut options = sim_tests::options();
+        let disk = simulated::disk(1);
+        let mut options = simulated::options();
         configure(&mut options);
         options.limits.release_after = Duration::from_secs(30);
         let node = Node::start(disk.env(), options).await.unwrap();
@@ -181,7 +182,7 @@ fn compact_reports_unreleased_bytes_and_reclaims_them_after_the_delay() {
 
 /// A node with 20 sealed blob segments, in which every second object is garbage. Nothing compacts it.
 async fn half_garbage(disk: &SimDisk) -> (Arc<Node>, Bucket) {
-    let mut options = sim_tests::options();
+    let mut options = simulated::options();
     configure(&mut options);
     options.limits.release_after = Duration::ZERO;
     options.limits.compact_every = Duration::from_secs(3600);
@@ -199,9 +200,9 @@ async fn half_garbage(disk: &SimDisk) -> (Arc<Node>, Bucket) {
 #[test]
 fn victims_share_one_checkpoint_of_the_location_index() {
     run(1, async {
-        let (node, bucket) = half_garbage(&sim_tests::disk(1)).await;
+        let (node, bucket) = half_garbage(&simulated::disk(1)).await;
         node.checkpoint_now().await.unwrap();
-        let generation = || node.store.places.store().set().manifest().generation;
+        let generation = || node.store.locations.store().set().manifest().generation;
         let (before, segments) = (generation(), node.log.segments().len());
         node.compact_on_request(Goal::Everything).await.unwrap();
         assert!(node.log.segments().len() <= segments - 9);
@@ -215,16 +216,16 @@ fn victims_share_one_checkpoint_of_the_location_index() {
 #[test]
 fn batch_tables_name_every_live_item() {
     run(1, async {
-        let (node, bucket) = half_garbage(&sim_tests::disk(1)).await;
+        let (node, bucket) = half_garbage(&simulated::disk(1)).await;
         for number in 200..240 {
             try_put(&node.kv(), &bucket, number, INLINE).await.unwrap();
         }
         let check = || {
-            for (stream, number, _) in node.store.places.segments() {
+            for (stream, number, _) in node.store.locations.segments() {
                 let listed = node.log.contents_blocking(stream, number);
-                let live = node.store.places.items_in(&[(stream, number)]).unwrap();
-                for (item, place) in live.into_values().flatten() {
-                    assert!(listed.contains(&(item, place.position)), "{item}");
+                let live = node.store.locations.items_in(&[(stream, number)]).unwrap();
+                for (item, location) in live.into_values().flatten() {
+                    assert!(listed.contains(&(item, location.position)), "{item}");
                 }
             }
         };
@@ -237,7 +238,7 @@ fn batch_tables_name_every_live_item() {
 #[test]
 fn segment_with_a_damaged_batch_header_is_still_compacted() {
     run(1, async {
-        let disk = sim_tests::disk(1);
+        let disk = simulated::disk(1);
         let (node, bucket) = half_garbage(&disk).await;
         let path = "/data/log/blob-0000000002.seg";
         disk.flip_bit(path, 4096 + 20, 1).unwrap();

@@ -35,9 +35,9 @@ fn newest_change_wins_across_all_layers<S: EngineUnderTest>() {
         assert_eq!(digest::recompute(&engine).unwrap(), engine.digest());
         let set = engine.store().set();
         assert_eq!(
-            set.runs()
+            set.sstables()
                 .iter()
-                .map(|run| run.meta().tombstones)
+                .map(|sstable| sstable.meta().tombstones)
                 .sum::<u64>(),
             0,
             "a full merge drops tombstones"
@@ -133,7 +133,7 @@ fn view_does_not_change_while_the_engine_is_written_to<S: EngineUnderTest>() {
 }
 
 /// An SSTable whose index spans several blocks is searched and scanned like a small one.
-fn large_run_with_many_index_blocks_is_searched<S: EngineUnderTest>() {
+fn large_sstable_with_many_index_blocks_is_searched<S: EngineUnderTest>() {
     sim::run(1, async {
         let (disk, mut model) = (new_disk(), ExpectedRows::new());
         let engine: S = open(&disk, false).await;
@@ -159,9 +159,9 @@ fn large_run_with_many_index_blocks_is_searched<S: EngineUnderTest>() {
             assert_eq!(next.as_ref(), model.range(key..).next().map(|(key, _)| key));
         }
         let set = engine.store().set();
-        let (run, mut at, mut parts) = (&set.runs()[0], 0, 0);
-        while at < run.meta().len {
-            let block = run.raw_block(at).unwrap();
+        let (sstable, mut at, mut parts) = (&set.sstables()[0], 0, 0);
+        while at < sstable.meta().len {
+            let block = sstable.raw_block(at).unwrap();
             at += block.len() as u64;
             parts += u32::from(matches!(
                 block::peek(&block),
@@ -326,7 +326,7 @@ fn failed_checkpoint_loses_nothing<S: EngineUnderTest>() {
                 let engine: S = open(&disk, true).await;
                 same(&engine, &model);
                 assert_eq!(engine.damage(), []);
-                let named = engine.store().set().runs().len() * 2 + 4;
+                let named = engine.store().set().sstables().len() * 2 + 4;
                 assert_eq!(disk.files().len(), named, "{:?}", disk.files());
             }
         }
@@ -411,9 +411,9 @@ fn install_repairs_a_damaged_store<S: EngineUnderTest>() {
         let disk = new_disk();
         let target: S = open(&disk, false).await;
         install(&source.export(), &disk, &target).await;
-        let run = PathBuf::from(DIR).join(source.export().files()[0].name.clone());
+        let sstable = PathBuf::from(DIR).join(source.export().files()[0].name.clone());
         drop(target);
-        disk.flip_bit(&run, 4000, 1).unwrap();
+        disk.flip_bit(&sstable, 4000, 1).unwrap();
         // The memory engine reads everything when it opens, and reports the damage then.
         let Ok(target) = S::open(options(&disk, false)).await else {
             return;
@@ -605,7 +605,7 @@ on_every_engine![
     batch_is_applied_in_order,
     batch_is_visible_whole_or_not_at_all,
     view_does_not_change_while_the_engine_is_written_to,
-    large_run_with_many_index_blocks_is_searched,
+    large_sstable_with_many_index_blocks_is_searched,
     scan_respects_its_bounds,
     restart_recovers_the_newest_checkpoint,
     checkpoint_captures_the_state_at_the_time_of_the_call,

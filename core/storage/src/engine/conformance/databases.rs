@@ -94,7 +94,7 @@ fn stale_database_loads_only_the_newest_sstable<D: Database>() {
         engine.checkpoint(None).await.unwrap();
         let killed = disk.after_kill();
         let reopened = open_at::<D>(&killed, &copied(&late)).await;
-        let newest = &reopened.store().set().runs()[0].meta().clone();
+        let newest = &reopened.store().set().sstables()[0].meta().clone();
         assert_eq!(reopened.rows_loaded(), newest.rows + newest.tombstones);
         same(&reopened, &model);
         assert_eq!(reopened.digest(), digest::recompute(&reopened).unwrap());
@@ -128,7 +128,7 @@ fn merged_sstables_do_not_make_a_database_stale<D: Database>() {
         let reopened = open_at::<D>(&killed, &host).await;
         assert_eq!(
             reopened.rows_loaded(),
-            reopened.store().set().runs()[0].meta().rows
+            reopened.store().set().sstables()[0].meta().rows
         );
         same(&reopened, &model);
         // The reader is still active. After the last reader has ended the rows enter the table.

@@ -82,7 +82,7 @@ fn recovered<S: EngineUnderTest>(disk: &SimDisk, twins: bool, promised: &Promise
         let copies = 1 + usize::from(twins);
         assert_eq!(
             files,
-            (engine.store().set().runs().len() + 2) * copies,
+            (engine.store().set().sstables().len() + 2) * copies,
             "{context}: {:?}",
             disk.files()
         );
@@ -256,7 +256,7 @@ fn power_cut_while_opening_after_a_kill_loses_no_checkpoint<S: EngineUnderTest>(
 }
 
 /// Creates a store with two SSTables and closes it.
-async fn two_runs<S: EngineUnderTest>(disk: &SimDisk, twins: bool) -> ExpectedRows {
+async fn two_sstables<S: EngineUnderTest>(disk: &SimDisk, twins: bool) -> ExpectedRows {
     let (engine, mut model): (S, _) = (open(disk, twins).await, ExpectedRows::new());
     fill(&engine, &mut model, 0, 150);
     engine.checkpoint(None).await.unwrap();
@@ -324,7 +324,7 @@ async fn read_all<S: EngineUnderTest>(
 fn flipped_bit_without_a_mirror_never_returns_a_wrong_row<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
-        let model = two_runs::<S>(&disk, false).await;
+        let model = two_sstables::<S>(&disk, false).await;
         for (path, len) in disk.files() {
             let name = path.file_name().unwrap().to_str().unwrap();
             let step = if len > 1000 { 331 } else { 5 };
@@ -361,7 +361,7 @@ fn flipped_bit_without_a_mirror_never_returns_a_wrong_row<S: EngineUnderTest>() 
 fn flipped_bit_with_a_mirror_is_masked_and_repaired<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
-        let model = two_runs::<S>(&disk, true).await;
+        let model = two_sstables::<S>(&disk, true).await;
         for (path, len) in disk.files() {
             let name = path.file_name().unwrap().to_str().unwrap().to_owned();
             let step = if len > 1000 { 977 } else { 11 };
@@ -399,11 +399,11 @@ fn flipped_bit_with_a_mirror_is_masked_and_repaired<S: EngineUnderTest>() {
 fn damaged_copies_repair_each_other_unless_the_same_block_is_hit<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
-        let model = two_runs::<S>(&disk, true).await;
+        let model = two_sstables::<S>(&disk, true).await;
         let twin = files(&disk, ".run.twin")[0].0.clone();
-        let run = twin.with_extension("");
+        let sstable = twin.with_extension("");
         let bad = disk.after_kill();
-        bad.flip_bit(&run, 100, 0).unwrap();
+        bad.flip_bit(&sstable, 100, 0).unwrap();
         bad.flip_bit(&twin, 9000, 0).unwrap();
         let engine = read_all::<S>(&bad, true, &model)
             .await
@@ -412,13 +412,19 @@ fn damaged_copies_repair_each_other_unless_the_same_block_is_hit<S: EngineUnderT
         let mut position = Default::default();
         while engine.scrub_next(&mut position).is_some() {}
         assert_eq!(engine.repair().await.unwrap().len(), 2);
-        assert_eq!(bad.contents(&run).unwrap(), disk.contents(&run).unwrap());
-        assert_eq!(bad.contents(&twin).unwrap(), disk.contents(&run).unwrap());
+        assert_eq!(
+            bad.contents(&sstable).unwrap(),
+            disk.contents(&sstable).unwrap()
+        );
+        assert_eq!(
+            bad.contents(&twin).unwrap(),
+            disk.contents(&sstable).unwrap()
+        );
 
         let bad = disk.after_kill();
-        bad.flip_bit(&run, 100, 0).unwrap();
+        bad.flip_bit(&sstable, 100, 0).unwrap();
         bad.flip_bit(&twin, 101, 0).unwrap();
-        let name = run.file_name().unwrap().to_str().unwrap();
+        let name = sstable.file_name().unwrap().to_str().unwrap();
         match read_all::<S>(&bad, true, &model).await {
             Err(error) => assert!(error.to_string().contains(name), "{error}"),
             Ok(engine) => assert!(engine.is_none(), "both copies of a block are bad"),
@@ -432,7 +438,7 @@ fn store_whose_directory_failed_to_sync_is_durable_at_the_next_attempt<S: Engine
         let disk = new_disk();
         disk.fail_next(OpKind::SyncDir, Fault::Eio);
         assert!(S::open(options(&disk, true)).await.is_err());
-        let model = two_runs::<S>(&disk, true).await;
+        let model = two_sstables::<S>(&disk, true).await;
         let engine: S = open(&disk.after_power_cut(&PowerCut::None), true).await;
         assert_eq!(all(&engine), model);
     });
@@ -443,7 +449,7 @@ fn missing_file_is_damage_or_repaired<S: EngineUnderTest>() {
     sim::run(1, async {
         for twins in [false, true] {
             let disk = new_disk();
-            let model = two_runs::<S>(&disk, twins).await;
+            let model = two_sstables::<S>(&disk, twins).await;
             for (path, _) in disk.files() {
                 let bad = disk.after_kill();
                 bad.env().disk.remove(&path).unwrap();
@@ -479,7 +485,7 @@ fn lost_directory_is_not_a_new_store<S: EngineUnderTest>() {
         assert!(S::open(options).await.is_err_and(|error| error.is_damage()));
         // SSTables without CURRENT mean a lost store, even if creating a new store is allowed.
         let disk = new_disk();
-        two_runs::<S>(&disk, true).await;
+        two_sstables::<S>(&disk, true).await;
         for (path, _) in files(&disk, "CURRENT") {
             disk.env().disk.remove(&path).unwrap();
         }
@@ -496,7 +502,7 @@ fn lost_directory_is_not_a_new_store<S: EngineUnderTest>() {
 fn mirror_copies_can_be_switched_on_and_off<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
-        let model = two_runs::<S>(&disk, false).await;
+        let model = two_sstables::<S>(&disk, false).await;
         for twins in [true, false, true] {
             let engine: S = open(&disk, twins).await;
             engine.repair().await.unwrap();
@@ -520,7 +526,7 @@ fn misdirected_and_failing_reads_are_detected<S: EngineUnderTest>() {
             (Fault::Eio, false),
         ] {
             let disk = new_disk();
-            let model = two_runs::<S>(&disk, twins).await;
+            let model = two_sstables::<S>(&disk, twins).await;
             disk.count_reads(true);
             for nth in 0..40 {
                 let bad = disk.after_kill();

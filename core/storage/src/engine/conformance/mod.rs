@@ -27,14 +27,14 @@ use super::database_engine::{DatabaseEngine, DatabaseOptions};
 use super::memory::Memory;
 use super::merge::Merger;
 use super::native::Native;
-use super::run_store::{IfMissing, RunStore, StoreOptions};
+use super::sstable_store::{IfMissing, SstableStore, StoreOptions};
 use super::table::Database;
 use super::{Engine, EngineBatch, EngineError, View};
 
 /// An engine under test.
 pub trait EngineUnderTest: Engine + Clone + Sized {
     fn open(options: StoreOptions) -> BoxFuture<'static, Result<Self, EngineError>>;
-    fn store(&self) -> &Arc<RunStore>;
+    fn store(&self) -> &Arc<SstableStore>;
 }
 
 impl EngineUnderTest for Native {
@@ -42,7 +42,7 @@ impl EngineUnderTest for Native {
         // Merges run only when a test requests them.
         Native::open(options, OverlayBudget::new(64 << 20), Merger::new(0)).boxed()
     }
-    fn store(&self) -> &Arc<RunStore> {
+    fn store(&self) -> &Arc<SstableStore> {
         Native::store(self)
     }
 }
@@ -51,7 +51,7 @@ impl EngineUnderTest for Memory {
     fn open(options: StoreOptions) -> BoxFuture<'static, Result<Memory, EngineError>> {
         Memory::open(options).boxed()
     }
-    fn store(&self) -> &Arc<RunStore> {
+    fn store(&self) -> &Arc<SstableStore> {
         Memory::store(self)
     }
 }
@@ -85,7 +85,7 @@ impl<D: Database> EngineUnderTest for DatabaseEngine<D> {
     fn open(options: StoreOptions) -> BoxFuture<'static, Result<DatabaseEngine<D>, EngineError>> {
         open_in(options, new_database_dir())
     }
-    fn store(&self) -> &Arc<RunStore> {
+    fn store(&self) -> &Arc<SstableStore> {
         DatabaseEngine::store(self)
     }
 }
@@ -93,7 +93,7 @@ impl<D: Database> EngineUnderTest for DatabaseEngine<D> {
 pub type ExpectedRows = BTreeMap<Vec<u8>, Vec<u8>>;
 pub const DIR: &str = "/data/g1";
 /// The directory that receives checkpoints from other replicas.
-pub const ARRIVALS: &str = "/data/in";
+pub(crate) const ARRIVALS: &str = "/data/in";
 
 pub fn options(disk: &SimDisk, twins: bool) -> StoreOptions {
     StoreOptions {
@@ -105,7 +105,7 @@ pub fn options(disk: &SimDisk, twins: bool) -> StoreOptions {
     }
 }
 
-pub fn new_disk() -> SimDisk {
+pub(crate) fn new_disk() -> SimDisk {
     let disk = SimDisk::new(1);
     disk.plant_dir("/data").unwrap();
     disk

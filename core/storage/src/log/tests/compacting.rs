@@ -19,8 +19,8 @@ pub struct TestLocationIndex {
 }
 
 impl TestLocationIndex {
-    fn set(&self, item: LogItem, place: LogLocation) {
-        self.now.lock().insert(item, place);
+    fn set(&self, item: LogItem, location: LogLocation) {
+        self.now.lock().insert(item, location);
     }
 
     fn drop_item(&self, item: &LogItem) {
@@ -36,15 +36,16 @@ impl TestLocationIndex {
     }
 
     fn durable_names(&self, stream: Stream, segment: u32) -> bool {
-        let named =
-            |place: &LogLocation| (place.stream, place.position.segment()) == (stream, segment);
+        let named = |location: &LogLocation| {
+            (location.stream, location.position.segment()) == (stream, segment)
+        };
         self.durable.lock().0.values().any(named)
     }
 
     /// The state after a restart: the durable copy plus the items that recovery finds in the log.
     fn restart(&self, seen: &[FoundItem]) {
         let mut now = self.durable.lock().0.clone();
-        now.extend(seen.iter().map(|seen| (seen.item, seen.place)));
+        now.extend(seen.iter().map(|seen| (seen.item, seen.location)));
         *self.now.lock() = now;
     }
 }
@@ -52,7 +53,10 @@ impl TestLocationIndex {
 impl Liveness for TestLocationIndex {
     fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64) {
         let items = self.live_items(stream, segment).unwrap();
-        let bytes = items.iter().map(|(_, place)| u64::from(place.len)).sum();
+        let bytes = items
+            .iter()
+            .map(|(_, location)| u64::from(location.len))
+            .sum();
         (bytes, items.len() as u64)
     }
     fn live_items(
@@ -60,19 +64,20 @@ impl Liveness for TestLocationIndex {
         stream: Stream,
         segment: u32,
     ) -> Result<Vec<(LogItem, LogLocation)>, Cause> {
-        let here =
-            |place: &LogLocation| (place.stream, place.position.segment()) == (stream, segment);
+        let here = |location: &LogLocation| {
+            (location.stream, location.position.segment()) == (stream, segment)
+        };
         let now = self.now.lock();
         Ok(now
             .iter()
-            .map(|(item, place)| (*item, *place))
+            .map(|(item, location)| (*item, *location))
             .filter(|(_, p)| here(p))
             .collect())
     }
     fn relocate(&self, item: &LogItem, from: LogLocation, to: LogLocation) -> Result<bool, Cause> {
         let mut now = self.now.lock();
         match now.get_mut(item) {
-            Some(place) if *place == from => *place = to,
+            Some(location) if *location == from => *location = to,
             _ => return Ok(false),
         }
         Ok(true)
@@ -120,12 +125,12 @@ async fn write(log: &Log, table: &TestLocationIndex, index: u64) {
         index,
         term: 1,
     };
-    table.set(payload_item(index), log.place_of(id).unwrap());
+    table.set(payload_item(index), log.location_of(id).unwrap());
     let written = log
         .append_frames(vec![frame(index as u32, 3000)])
         .await
         .unwrap();
-    table.set(frame_item(index as u32), written.places[0]);
+    table.set(frame_item(index as u32), written.locations[0]);
 }
 
 async fn expect(log: &Log, table: &TestLocationIndex, index: u64) {
@@ -284,14 +289,14 @@ fn damaged_items_are_not_moved() {
         let log = open(&disk).await.log;
         let table = TestLocationIndex::default();
         fill(&log, &table, 0..20).await;
-        let place = table.get(&frame_item(0)).unwrap();
+        let location = table.get(&frame_item(0)).unwrap();
         let path = dir().join("blob-0000000001.seg");
-        disk.flip_bit(path, u64::from(place.position.offset()) + 500, 0)
+        disk.flip_bit(path, u64::from(location.position.offset()) + 500, 0)
             .unwrap();
         let moved = log.empty_segment(Stream::Blob, 1, &table).await.unwrap();
         assert_eq!(moved.damaged.len(), 1);
         assert_eq!(moved.damaged[0].0, frame_item(0));
-        assert_eq!(table.get(&frame_item(0)), Some(place));
+        assert_eq!(table.get(&frame_item(0)), Some(location));
     });
 }
 
@@ -312,14 +317,14 @@ fn index_is_complete_only_up_to_recorded_locations() {
                 .append_frames(vec![frame(index as u32, 2000)])
                 .await
                 .unwrap();
-            holds.push((written.hold, written.places[0].position));
+            holds.push((written.hold, written.locations[0].position));
         }
         let unapplied = log.complete_up_to(&[(G1, None)]);
         assert_eq!(unapplied.blob, before.blob, "nothing is recorded");
         assert!(
             unapplied.meta
                 <= log
-                    .place_of(PayloadId {
+                    .location_of(PayloadId {
                         group: G1,
                         index: 0,
                         term: 1
@@ -335,7 +340,7 @@ fn index_is_complete_only_up_to_recorded_locations() {
         let later = log.complete_up_to(&[(G1, Some(6))]);
         assert!(later.blob > before.blob && later.blob <= holds[0].1);
         let seventh = log
-            .place_of(PayloadId {
+            .location_of(PayloadId {
                 group: G1,
                 index: 7,
                 term: 1,

@@ -34,9 +34,9 @@ fn full_log(rolls: bool) -> SimDisk {
         log.purged(G1, id(1, 0)).await.unwrap();
         log.voted(G1, b"new vote").await.unwrap();
         log.voted(G2, b"other").await.unwrap();
-        let place = log.framed(1, 500).await.unwrap();
+        let location = log.framed(1, 500).await.unwrap();
         log.framed(2, 500).await.unwrap();
-        log.empty_segment(Stream::Blob, 1, &Just(place))
+        log.empty_segment(Stream::Blob, 1, &Just(location))
             .await
             .unwrap();
         log.appended(GroupId(9), vec![entry(1, 0, 10, 10)])
@@ -115,7 +115,7 @@ fn look(disk: &SimDisk) -> RecoveredContents {
         }
         let mut items = Vec::new();
         for seen in &opened.seen {
-            items.push((seen.item, log.read(seen.place, &seen.item).await));
+            items.push((seen.item, log.read(seen.location, &seen.item).await));
         }
         RecoveredContents {
             groups,
@@ -388,18 +388,18 @@ fn entry_with_a_damaged_payload_is_applied_but_never_sent() {
         assert_eq!(applied[0].head(), entry(2, 4, 41, 70).head());
         let sent = log.entries(G1, 4..6, usize::MAX, EntryPart::Whole).await;
         assert!(matches!(sent, Err(LogError::EntryDamaged { index: 4, .. })));
-        let place = opened
+        let location = opened
             .seen
             .iter()
-            .map(|seen| seen.place)
-            .find(|place| place.position == layout_position(&disk, subject));
+            .map(|seen| seen.location)
+            .find(|location| location.position == layout_position(&disk, subject));
         let item = LogItem::Payload(minikv_base::ids::PayloadId {
             group: G1,
             index: 4,
             term: 2,
         });
         assert!(matches!(
-            log.read(place.unwrap(), &item).await,
+            log.read(location.unwrap(), &item).await,
             Err(ReadError::Damaged(_))
         ));
     });

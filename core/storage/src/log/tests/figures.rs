@@ -33,7 +33,7 @@ fn env() -> Env {
     Env::alone(Arc::new(RealDisk))
 }
 
-fn place() -> tempfile::TempDir {
+fn location() -> tempfile::TempDir {
     match std::env::var_os("MINIKV_FIGURES_DIR") {
         Some(dir) => tempfile::tempdir_in(dir).unwrap(),
         None => tempfile::tempdir().unwrap(),
@@ -61,8 +61,8 @@ fn writes_and_restart() {
         .build()
         .unwrap();
     runtime.block_on(async {
-        let place = place();
-        let (log, _) = real(&place.path().join("log")).await;
+        let location = location();
+        let (log, _) = real(&location.path().join("log")).await;
         for (writers, each, head, payload) in
             [(1, 500, 200, 0), (1, 500, 200, 4096), (64, 1000, 200, 4096), (256, 500, 512, 0)]
         {
@@ -119,15 +119,15 @@ fn writes_and_restart() {
             512.0 / began.elapsed().as_secs_f64(),
             (cpu() - burnt).as_secs_f64() * 1e6 / 512.0
         );
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for ordinal in 0..2000 {
             let written = log.append_frames(vec![frame(ordinal, 4096)]).await.unwrap();
-            places.push((ordinal, written.places[0]));
+            locations.push((ordinal, written.locations[0]));
         }
         let (began, burnt) = (Instant::now(), cpu());
         for _ in 0..50 {
-            for (ordinal, place) in &places {
-                log.read(*place, &frame_item(*ordinal)).await.unwrap();
+            for (ordinal, location) in &locations {
+                log.read(*location, &frame_item(*ordinal)).await.unwrap();
             }
         }
         println!(
@@ -139,7 +139,7 @@ fn writes_and_restart() {
         tokio::time::sleep(Duration::from_millis(100)).await;
         for _ in 0..2 {
             let began = Instant::now();
-            let (log, recovered) = real(&place.path().join("log")).await;
+            let (log, recovered) = real(&location.path().join("log")).await;
             println!(
                 "opened in {:?}, {} MiB looked through, {} entries",
                 began.elapsed(),

@@ -175,16 +175,16 @@ fn frames_are_rejected_on_a_full_disk_and_the_log_continues() {
         assert_eq!(fitted, 3, "two segments' worth");
         let is_full = |answer: &Result<_, _>| matches!(answer, Err(LogError::Full));
         assert!(answers[fitted..].iter().all(is_full), "{answers:?}");
-        let places = answers.into_iter().flatten().flat_map(|job| job.places);
-        let mut written: Vec<(u32, LogLocation)> = (0..).zip(places).collect();
+        let locations = answers.into_iter().flatten().flat_map(|job| job.locations);
+        let mut written: Vec<(u32, LogLocation)> = (0..).zip(locations).collect();
 
         empty(&disk);
         written.push((99, log.framed(99, LEN).await.unwrap()));
         written
     });
     reopen(&disk, async |opened| {
-        for (ordinal, place) in written {
-            let read = opened.log.read(place, &frame_item(ordinal)).await;
+        for (ordinal, location) in written {
+            let read = opened.log.read(location, &frame_item(ordinal)).await;
             assert_eq!(read.unwrap(), frame(ordinal, LEN).bytes);
         }
     });
@@ -231,7 +231,7 @@ fn close_writes_all_queued_jobs_across_segments() {
         closed
             .expect("must not wait for a segment forever")
             .unwrap();
-        assert_eq!(written.await.unwrap().places.len(), 40);
+        assert_eq!(written.await.unwrap().locations.len(), 40);
     });
 }
 

@@ -170,7 +170,7 @@ impl Waiting for Log {
     }
     async fn framed(&self, ordinal: u32, len: usize) -> Result<LogLocation, LogError> {
         let written: WrittenItems = self.append_frames(vec![frame(ordinal, len)]).await?;
-        Ok(written.places[0])
+        Ok(written.locations[0])
     }
 }
 
@@ -434,7 +434,7 @@ pub async fn check(
     }
     // Every recovered entry must be readable, because it may be served.
     for seen in &opened.seen {
-        opened.log.read(seen.place, &seen.item).await.unwrap();
+        opened.log.read(seen.location, &seen.item).await.unwrap();
     }
     let frames = steps
         .iter()
@@ -449,8 +449,8 @@ pub async fn check(
             frame: frame.frame,
         };
         let seen = opened.seen.iter().rfind(|seen| seen.item == item);
-        let place = seen.expect("an acknowledged frame was not seen").place;
-        assert_eq!(opened.log.read(place, &item).await.unwrap(), frame.bytes);
+        let location = seen.expect("an acknowledged frame was not seen").location;
+        assert_eq!(opened.log.read(location, &item).await.unwrap(), frame.bytes);
         now.frames.push(frame.clone());
     }
     now

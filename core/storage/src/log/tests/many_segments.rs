@@ -17,17 +17,17 @@ fn options() -> LogOptions {
 
 /// Fills about a hundred blob segments. Returns each frame's location.
 async fn fill(log: &Log) -> Vec<LogLocation> {
-    let mut places = Vec::new();
+    let mut locations = Vec::new();
     for ordinal in 0..FRAMES {
-        places.push(log.framed(ordinal, 6000).await.unwrap());
+        locations.push(log.framed(ordinal, 6000).await.unwrap());
     }
     assert!(log.segments().len() > 90);
-    places
+    locations
 }
 
-async fn read_all(log: &Log, places: &[LogLocation]) {
-    for (ordinal, place) in (0..).zip(places) {
-        let read = log.read(*place, &frame_item(ordinal)).await;
+async fn read_all(log: &Log, locations: &[LogLocation]) {
+    for (ordinal, location) in (0..).zip(locations) {
+        let read = log.read(*location, &frame_item(ordinal)).await;
         assert_eq!(read.unwrap(), frame(ordinal, 6000).bytes);
         assert!(log.shared.segments.open_count() <= OPEN_SEGMENTS + 2);
     }
@@ -39,8 +39,8 @@ fn open_files_and_batch_starts_are_bounded() {
     sim::run(1, async {
         let opened = open_with(&disk, options(), CompleteUpTo::default()).await;
         let log = opened.unwrap().log;
-        let places = fill(&log).await;
-        read_all(&log, &places).await;
+        let locations = fill(&log).await;
+        read_all(&log, &locations).await;
         let batch_starts = log.shared.stream(Stream::Blob).batch_starts.lock().count();
         assert!(batch_starts <= 12, "{batch_starts}");
     });
@@ -49,7 +49,7 @@ fn open_files_and_batch_starts_are_bounded() {
 #[test]
 fn startup_reads_no_sealed_segment_that_the_index_covers() {
     let disk = disk(1);
-    let (places, complete) = sim::run(1, async {
+    let (locations, complete) = sim::run(1, async {
         let log = open(&disk).await.log;
         (fill(&log).await, log.complete_up_to(&[]))
     });
@@ -62,7 +62,7 @@ fn startup_reads_no_sealed_segment_that_the_index_covers() {
         let files: std::collections::BTreeSet<_> = reads.map(|op| &op.path).collect();
         // The two manifests, the newest segment and the spare of each stream, and the oldest segment.
         assert!(files.len() <= 7, "{files:?}");
-        read_all(&log, &places).await;
+        read_all(&log, &locations).await;
     });
 }
 

@@ -38,7 +38,7 @@ fn acknowledged_writes_survive_a_power_cut() {
         assert_eq!(items.len(), 3);
         assert_eq!(items[2], frame_item(3));
         for seen in &opened.seen {
-            log.read(seen.place, &seen.item).await.unwrap();
+            log.read(seen.location, &seen.item).await.unwrap();
         }
     });
 }
@@ -150,11 +150,15 @@ fn entries_are_readable_at_once_and_durable_later() {
         );
         disk.release_hangs();
         replaced.await.unwrap();
-        assert_eq!(log.place_of(payload(1, 1)), None, "that entry is truncated");
-        let place = log.place_of(payload(2, 1)).unwrap();
+        assert_eq!(
+            log.location_of(payload(1, 1)),
+            None,
+            "that entry is truncated"
+        );
+        let location = log.location_of(payload(2, 1)).unwrap();
         let item = LogItem::Payload(payload(2, 1));
         assert_eq!(
-            log.read(place, &item).await.unwrap(),
+            log.read(location, &item).await.unwrap(),
             entry(2, 1, 20, 20).payload()
         );
         assert!(matches!(
@@ -514,19 +518,19 @@ fn recovery_reads_meta_stream_once_and_only_blob_headers() {
 #[test]
 fn recovery_reports_which_payloads_were_truncated() {
     let disk = disk(1);
-    let place = sim::run(1, async {
+    let location = sim::run(1, async {
         let log = open(&disk).await.log;
         let entries = vec![entry(1, 0, 20, 20), entry(1, 1, 20, 20), entry(1, 2, 20, 0)];
         log.appended(G1, entries).await.unwrap();
-        let place = log.place_of(payload(1, 1)).unwrap();
+        let location = log.location_of(payload(1, 1)).unwrap();
         log.truncated(G1, Some(0)).await.unwrap();
         log.appended(G1, vec![entry(2, 1, 20, 20)]).await.unwrap();
-        place
+        location
     });
     let disk = disk.after_power_cut(&PowerCut::None);
     reopen(&disk, async |opened| {
         let item = LogItem::Payload(payload(1, 1));
-        assert_eq!(opened.recovered.truncated, [FoundItem { item, place }]);
+        assert_eq!(opened.recovered.truncated, [FoundItem { item, location }]);
         assert!(opened.seen.iter().all(|seen| seen.item != item));
         assert_eq!(opened.seen.len(), 2);
     });

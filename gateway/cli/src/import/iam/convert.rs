@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minikv_admin::http::providers::ProviderLine;
+use minikv_admin::providers::ProviderLine;
 use minikv_config::users::{is_access_key, is_word};
 use minikv_model::auth::external_name;
 use minikv_model::auth::policy::{Dialect, Policy, builtin};

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use archive::{IamArchive, MAX_BYTES};
 use http::Method;
-use minikv_admin::http::providers::IdentityProviders;
+use minikv_admin::providers::IdentityProviders;
 use minikv_model::auth::external_name;
 use minikv_service::declared::{DeclaredBucket, DeclaredQuota, DeclaredState, TenantName};
 use minikv_service::ops::apply::{ApplyOptions, ExistingItems};
@@ -19,7 +19,8 @@ use super::ImportArgs;
 use super::minio::admin_call;
 use super::report::MAX_NAMED;
 use super::transfer::at_source;
-use crate::apply;
+use crate::access::apply;
+use crate::client::endpoint::Endpoint;
 use crate::client::{CliClient, ClientCall};
 use crate::connection::ServerConnection;
 use crate::exit::{Exit, Failure};
@@ -106,7 +107,7 @@ fn is_repeated(ours: &DeclaredState, imported: &DeclaredState) -> bool {
         || imported.keys.iter().any(|it| has_key(&it.access_key))
 }
 
-pub fn read_archive(path: &Path) -> Result<Vec<u8>, Failure> {
+pub(crate) fn read_archive(path: &Path) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)
         .and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes))
@@ -114,7 +115,19 @@ pub fn read_archive(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok(bytes)
 }
 
-pub async fn download_archive(source: &CliClient) -> Result<Vec<u8>, Failure> {
+/// Fails if other machines could read the users' secret keys on their way to or from `endpoint`.
+pub fn require_private(endpoint: &Endpoint, args: &ImportArgs) -> Result<(), Failure> {
+    if args.allow_plaintext || !endpoint.url().is_exposed() {
+        return Ok(());
+    }
+    let what = format!(
+        "{endpoint} does not use TLS, so the users' secret keys would cross the network in plain text"
+    );
+    Err(Failure::new(Exit::Usage, what)
+        .fix("use https:// or an SSH tunnel to localhost, or pass --allow-plaintext"))
+}
+
+pub(crate) async fn download_archive(source: &CliClient) -> Result<Vec<u8>, Failure> {
     let archive = source.download(admin_call("export-iam"), MAX_BYTES).await;
     archive
         .map(Vec::from)
@@ -131,6 +144,7 @@ impl<'a> IamImport<'a> {
         args: &'a ImportArgs,
         output: Output,
     ) -> Result<IamImport<'a>, Failure> {
+        require_private(ours.http()?, args)?;
         Ok(IamImport {
             root_access_key: ours.keys()?.access_key.clone(),
             admin: CliClient::admin(ours)?.for_transfers()?,

@@ -37,12 +37,10 @@ pub(super) struct ActionList {
     pub counterparts: Actions,
     /// Its `s3:` and `minikv:` entries.
     pub named: Vec<ActionEntry>,
-    /// Whether some entry matches only actions in `SINCE_VERSION_7`.
-    pub has_minio_action: bool,
 }
 
-/// MinIO actions that are rejected by builds older than cluster version 7.
-const SINCE_VERSION_7: [&str; 2] = ["s3:headbucket", DELETE_CORS];
+/// S3 actions that MinIO has and AWS lacks.
+const ONLY_IN_MINIO: [&str; 2] = ["s3:headbucket", DELETE_CORS];
 const DELETE_CORS: &str = MinioAction::DeleteBucketCors.lowercase_name();
 
 const INVALID: &str = "Policy has invalid action";
@@ -73,7 +71,7 @@ impl Actions {
     }
 
     /// The complement, for `NotAction`. A bucket policy never covers admin port actions.
-    pub fn all_but(self, kind: PolicyKind<'_>) -> Actions {
+    pub(crate) fn all_but(self, kind: PolicyKind<'_>) -> Actions {
         let is_of_kind =
             |action: &&Action| kind == PolicyKind::User || action.name().starts_with("s3:");
         let all = Action::ALL.iter().filter(is_of_kind);
@@ -94,7 +92,6 @@ impl ActionList {
             admin_actions: Actions::NONE,
             counterparts: Actions::NONE,
             named: Vec::new(),
-            has_minio_action: false,
         };
         for (at, text) in value.texts(INVALID, WRITE)? {
             let pattern = Pattern::read(text, 0, Syntax::Plain);
@@ -107,13 +104,9 @@ impl ActionList {
             }
             let (mut actions, mut scopes) = known(&pattern, kind);
             if scopes.is_empty() {
-                if !SINCE_VERSION_7
-                    .iter()
-                    .any(|name| pattern.matches_text(name))
-                {
+                if !ONLY_IN_MINIO.iter().any(|name| pattern.matches_text(name)) {
                     return Err(refusal(at, INVALID, unknown(text, kind)));
                 }
-                list.has_minio_action = true;
                 scopes.push(Bucket);
                 // In AWS's dialect, deleting CORS rules is authorized by the action that puts them.
                 if syntax != Syntax::Minio

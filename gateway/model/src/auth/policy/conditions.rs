@@ -22,9 +22,10 @@ use super::json::{JsonContent, JsonMember, Value};
 use super::names::NameKind;
 use super::pattern::{Match, Pattern};
 use super::request::Request;
-use super::values::{Arn, CidrBlock, Comparison, read_bool, read_number, read_time};
+use super::values::{Arn, Comparison, read_bool, read_number, read_time};
 use super::{Dialect, Effect, Syntax, keys};
 use crate::object::nearest::nearest;
+use crate::object::network::IpNetwork;
 
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Condition {
@@ -72,7 +73,7 @@ pub(super) enum Values {
     Times(Comparison, Vec<u64>),
     Bools(Vec<bool>),
     Binary(Vec<Vec<u8>>),
-    Networks(Vec<CidrBlock>),
+    Networks(Vec<IpNetwork>),
     Arns(Vec<Arn>),
     IsMissing(Vec<bool>),
 }
@@ -249,7 +250,7 @@ impl Test {
             }
             Test::Ip => {
                 let wrong = each("an address or a network like 203.0.113.0/24");
-                let read = |at, text: &str| CidrBlock::read(text).ok_or_else(|| wrong(at, text));
+                let read = |at, text: &str| IpNetwork::parse(text).ok_or_else(|| wrong(at, text));
                 Values::Networks(try_each(&written, read)?)
             }
             Test::Arn => {
@@ -365,7 +366,7 @@ impl Condition {
         }
     }
 
-    pub fn is_negated_differently_in_minio(&self) -> bool {
+    pub(crate) fn is_negated_differently_in_minio(&self) -> bool {
         let Operator {
             test,
             is_negated,
@@ -399,7 +400,7 @@ impl Condition {
 
     /// Whether the condition applies only to listings. Other requests lack the key, so the
     /// condition would deny or allow them regardless of its value.
-    pub fn is_about_listings(&self) -> bool {
+    pub(crate) fn is_about_listings(&self) -> bool {
         let is_tested = !self.operator.if_exists && self.operator.test != Test::Null;
         is_tested && ["s3:prefix", "s3:delimiter", "s3:max-keys"].contains(&self.key.as_str())
     }

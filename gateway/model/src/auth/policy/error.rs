@@ -46,8 +46,8 @@ pub(super) fn refusal(
 }
 
 impl PolicySyntaxError {
-    pub fn in_text(self, text: &str) -> PolicyError {
-        let (line, column) = place(text, self.at);
+    pub(crate) fn in_text(self, text: &str) -> PolicyError {
+        let (line, column) = line_and_column(text, self.at);
         PolicyError {
             message: self.message,
             line,
@@ -64,7 +64,6 @@ impl From<TextError> for PolicyError {
             | TextError::BrokenUtf16 { line }
             | TextError::Binary { line }
             | TextError::MixedQuotes { line } => line,
-            TextError::Utf32 => 1,
         };
         PolicyError {
             message: INVALID_JSON.into(),
@@ -76,7 +75,7 @@ impl From<TextError> for PolicyError {
 }
 
 /// The 1-based line and column of an offset.
-pub(super) fn place(text: &str, at: usize) -> (usize, usize) {
+pub(super) fn line_and_column(text: &str, at: usize) -> (usize, usize) {
     let before = text.get(..at).unwrap_or(text);
     let line_start = before.rfind('\n').map_or(0, |end| end + 1);
     let line = before.matches('\n').count() + 1;

@@ -20,7 +20,7 @@ const ANY: char = '\u{1}';
 impl Policy {
     /// Whether the public may perform the action on some part of the bucket. `by_acl` is true if an
     /// ACL grants the action for the whole bucket.
-    pub fn exposes(&self, bucket: &str, action: Action, by_acl: bool) -> bool {
+    pub(crate) fn exposes(&self, bucket: &str, action: Action, by_acl: bool) -> bool {
         let mut sources = self
             .public_statements()
             .map(Some)

@@ -1,7 +1,8 @@
 //! Finds a Deny that would not stop what it names, so that a new policy with one can be rejected.
 //!
 //! Always true:
-//! * parsing does not run this check, so a stored policy still loads;
+//! * parsing does not run this check, so a stored policy still loads. Its Deny of `kms:Decrypt` then
+//!   applies to every key that it may mean (`undecryptable_keys`);
 //! * a Deny of an operation that minikv does not have is accepted, because nothing can bypass it.
 
 use super::error::{PolicyError, PolicySyntaxError, quoted, refusal};
@@ -9,6 +10,7 @@ use super::json::{self, JsonContent, JsonMember, Value};
 use super::pattern::Pattern;
 use super::{Dialect, Policy, Syntax, keys, minio_actions, other_services};
 use crate::auth::action::Action;
+use crate::object::encryption::ring::key_name;
 
 const IGNORED: &str = "Policy has a Deny that would have no effect";
 const LISTEN: &str = "s3:listenbucketnotification";
@@ -64,22 +66,48 @@ fn check_actions(statement: &Value, dialect: Dialect) -> Result<(), PolicySyntax
             return Err(refusal(at, IGNORED, format!("{} {why}", quoted(action))));
         }
     }
-    match texts(statement, "Resource").find(|(_, arn)| arn.split(':').nth(2) == Some("kms")) {
+    match texts(statement, "Resource").find(|(_, arn)| is_kms_key(arn)) {
         Some((at, _)) => Err(refusal(
             at,
             IGNORED,
-            "minikv checks no permissions on KMS keys; deny s3:GetObject or s3:PutObject on the objects instead",
+            "permissions on KMS keys are not supported; deny s3:GetObject or s3:PutObject on the objects instead",
         )),
         None => Ok(()),
     }
 }
 
+fn is_kms_key(arn: &str) -> bool {
+    arn.split(':').nth(2) == Some("kms")
+}
+
+/// Patterns for the names of the master keys on which a Deny statement names `kms:Decrypt`.
+pub(super) fn undecryptable_keys(statement: &Value) -> Vec<String> {
+    let resources = || texts(statement, "Resource").map(|(_, arn)| arn);
+    let names_keys = resources().any(is_kms_key);
+    let is_denied = texts(statement, "Action").any(|(_, action)| {
+        matches(action, "kms:decrypt") && (names_keys || minio_actions::is_of_minio(action))
+    });
+    if !is_denied {
+        return Vec::new();
+    }
+    if !names_keys || resources().any(|arn| arn == "*" || arn.contains("${")) {
+        return vec!["*".to_owned()];
+    }
+    let keys = resources().filter(|arn| is_kms_key(arn));
+    keys.map(|arn| key_name(arn).to_owned()).collect()
+}
+
+/// Patterns for the names of the master keys that a statement excludes with `NotResource`.
+pub(super) fn exempt_keys(statement: &Value) -> Vec<String> {
+    let arns = texts(statement, "NotResource").map(|(_, arn)| arn);
+    let keys = arns.filter(|arn| is_kms_key(arn) && !arn.contains("${"));
+    keys.map(|arn| key_name(arn).to_owned()).collect()
+}
+
 fn why_ignored(action: &str, statement: &Value, dialect: Dialect) -> Option<String> {
     let service = action.split_once(':')?.0.to_ascii_lowercase();
     let why = match service.as_str() {
-        "kms" => {
-            "is not checked, even for SSE-KMS objects; remove it, or deny s3:GetObject or s3:PutObject instead"
-        }
+        "kms" => "is not supported; remove it, or deny s3:GetObject or s3:PutObject instead",
         "sts" => "is not checked; remove it, and deny what the session must not do instead",
         "admin" if !minio_actions::is_known(|name| matches(action, name)) => {
             "is unknown; correct or remove it"
@@ -133,7 +161,7 @@ fn lacks_value(key: &str) -> bool {
         || (key.starts_with("ldap:") && !keys::is_claim(key))
 }
 
-fn matches(pattern: &str, name: &str) -> bool {
+pub(super) fn matches(pattern: &str, name: &str) -> bool {
     Pattern::read(pattern, 0, Syntax::Plain).is_ok_and(|pattern| {
         pattern
             .ignoring_case()

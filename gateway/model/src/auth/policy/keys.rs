@@ -138,7 +138,7 @@ pub const KEYS: &[(&str, ConditionKeySource)] = &[
 
 // Evaluation reads the next three keys, but a policy cannot name them.
 /// `aws:principaltype` as MinIO defines it.
-pub const MINIO_PRINCIPAL_TYPE: &str = "minikv:principaltype";
+pub(crate) const MINIO_PRINCIPAL_TYPE: &str = "minikv:principaltype";
 /// The keys of the claims whose value is the empty string. Stored with the claims.
 pub const EMPTY_CLAIMS: &str = "minikv:emptyclaims";
 /// All names that an LDAP user can sign in with. Stored with the claims.
@@ -148,7 +148,7 @@ pub const LOGIN_NAMES: &str = "minikv:loginnames";
 const OF_MINIO: [&str; 4] = ["ldap:", "sts:", "svc:", "aws:groups"];
 
 /// Whether a key, in lowercase, takes its value from an identity provider.
-pub fn is_claim(key: &str) -> bool {
+pub(crate) fn is_claim(key: &str) -> bool {
     key.starts_with("jwt:") || ["ldap:user", "ldap:username", "ldap:groups"].contains(&key)
 }
 

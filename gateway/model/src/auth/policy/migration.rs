@@ -51,7 +51,7 @@ const NAME_DIFFERENCES: [(&str, &str); 4] = [
         "admin:",
         "admin: actions map to minikv's broader actions, or have no effect",
     ),
-    ("kms:", "kms: actions have no effect"),
+    ("kms:", "kms: actions grant nothing"),
     ("sts:", "sts: actions and conditions have no effect"),
     (
         "s3:ListenNotification",

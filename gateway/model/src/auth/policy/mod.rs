@@ -96,8 +96,6 @@ pub struct Policy {
     text: String,
     statements: Vec<Statement>,
     dialect: Dialect,
-    /// Whether the policy spells `Id` as MinIO does.
-    has_minio_id: bool,
     /// Computed once, because every read needs it.
     uses_object_tags: bool,
     /// Caches `minio_reading`.
@@ -162,15 +160,6 @@ impl Policy {
         self
     }
 
-    /// Whether builds older than cluster version 7 would reject the policy or interpret it
-    /// differently.
-    pub fn uses_minio_features(&self) -> bool {
-        let mut statements = self.statements.iter();
-        self.dialect == Dialect::Minio
-            || self.has_minio_id
-            || statements.any(|statement| statement.has_minio_action)
-    }
-
     /// The text as submitted, except for any byte-order mark and Windows line endings.
     pub fn text(&self) -> &str {
         &self.text
@@ -180,8 +169,15 @@ impl Policy {
         self.verdict(question.action, &Request::new(question, self.dialect))
     }
 
+    /// The statement that denies `kms:Decrypt` on the master key with this name.
+    pub(super) fn decrypt_denial(&self, key: &str, question: &PolicyQuery<'_>) -> Option<usize> {
+        let request = Request::new(question, self.dialect);
+        let mut statements = self.statements.iter();
+        statements.position(|statement| statement.denies_decrypt(key, &request))
+    }
+
     /// Whether the policy refers to the claims of an identity provider.
-    pub fn uses_claims(&self) -> bool {
+    pub(crate) fn uses_claims(&self) -> bool {
         self.uses_key(keys::is_claim)
     }
 
@@ -332,7 +328,6 @@ fn read(text: &str, kind: PolicyKind<'_>, dialect: Dialect) -> Result<Policy, Po
         text: text.to_owned(),
         statements: all.iter().map(read).collect::<Result<_, _>>()?,
         dialect,
-        has_minio_id: members.iter().any(|member| member.name == "ID"),
         uses_object_tags: false,
         minio_reading: OnceLock::new(),
     };

@@ -15,7 +15,6 @@ use crate::object::text;
 
 impl Policy {
     /// Parses the policy of a new session, without the actions and resources of other services.
-    #[doc(hidden)]
     pub fn parse_session(text: &str) -> Result<Policy, PolicyError> {
         let policy = Policy::parse(text.as_bytes(), PolicyKind::User).or_else(|error| {
             let rest = without_other_services(text).ok_or(error)?;

@@ -136,7 +136,7 @@ impl Pattern {
         })
     }
 
-    pub fn ignoring_case(mut self) -> Pattern {
+    pub(crate) fn ignoring_case(mut self) -> Pattern {
         self.ignores_case = true;
         for part in &mut self.parts {
             if let Part::Fixed(tokens) = part {
@@ -161,7 +161,7 @@ impl Pattern {
     }
 
     /// The pattern for folded names, with its variables replaced. `None` if one has no value.
-    pub fn folded(&self, kind: NameKind, request: &Request<'_>) -> Option<Pattern> {
+    pub(crate) fn folded(&self, kind: NameKind, request: &Request<'_>) -> Option<Pattern> {
         let [many, one] = WILDCARD_MARKS;
         let original = self.with_values(request)?;
         let mut text = Vec::with_capacity(original.len());
@@ -195,7 +195,7 @@ impl Pattern {
     }
 
     /// Whether the pattern matches `text` if its variables can have any value. Needs no request.
-    pub fn matches_text(&self, text: &str) -> bool {
+    pub(crate) fn matches_text(&self, text: &str) -> bool {
         match self.parts.as_slice() {
             [Part::Fixed(tokens)] => run(tokens, text.as_bytes()),
             _ => run(&self.any_value(), text.as_bytes()),
@@ -215,7 +215,7 @@ impl Pattern {
 
     /// Whether the pattern can match a text that begins with `start` and is longer than `start`.
     /// Variables can have any value.
-    pub fn can_begin(&self, start: &str) -> bool {
+    pub(crate) fn can_begin(&self, start: &str) -> bool {
         let tokens = self.any_value();
         // The possible positions in the pattern after each byte of `start`.
         let mut places = vec![false; tokens.len() + 1];
@@ -246,7 +246,7 @@ impl Pattern {
 
     /// A text that begins with `start` and has `filler` for each wildcard and variable. The pattern
     /// matches it if `can_begin(start)` is true.
-    pub fn example_below(&self, filler: char, start: &str) -> String {
+    pub(crate) fn example_below(&self, filler: char, start: &str) -> String {
         let tokens = self.any_value();
         // A `*` within the first `start.len()` tokens covers the rest of `start`.
         let head = tokens.iter().take(start.len());
@@ -262,17 +262,17 @@ impl Pattern {
     }
 
     /// Whether the pattern is exactly `*`.
-    pub fn is_anything(&self) -> bool {
+    pub(crate) fn is_anything(&self) -> bool {
         matches!(&*self.parts, [Part::Fixed(tokens)] if **tokens == [Token::Many])
     }
 
     /// Whether the pattern is exactly `*/*`.
-    pub fn is_any_object(&self) -> bool {
+    pub(crate) fn is_any_object(&self) -> bool {
         let any = [Token::Many, Token::Byte(b'/'), Token::Many];
         matches!(&*self.parts, [Part::Fixed(tokens)] if **tokens == any)
     }
 
-    pub fn has_wildcards(&self) -> bool {
+    pub(crate) fn has_wildcards(&self) -> bool {
         let is_wildcard = |token: &Token| !matches!(token, Token::Byte(_));
         self.tokens_with(&[]).iter().any(is_wildcard)
     }
@@ -291,7 +291,7 @@ impl Pattern {
 
     /// A text that it matches in this request, with `*` for each wildcard. `None` if a variable has
     /// no value.
-    pub fn example_for(&self, request: &Request<'_>) -> Option<String> {
+    pub(crate) fn example_for(&self, request: &Request<'_>) -> Option<String> {
         let byte = |token| match token {
             Token::Byte(byte) => byte,
             Token::One | Token::Many => b'*',
@@ -300,7 +300,7 @@ impl Pattern {
     }
 
     /// Whether it matches a text if every variable stands for `x`.
-    pub fn matches_example(&self, text: &[u8]) -> bool {
+    pub(crate) fn matches_example(&self, text: &[u8]) -> bool {
         run(&self.tokens_with(&[Token::Byte(b'x')]), text)
     }
 

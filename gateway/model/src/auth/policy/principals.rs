@@ -42,7 +42,7 @@ impl Principals {
         read(value).map(Principals::These)
     }
 
-    pub fn all_but(value: &Value) -> Result<Principals, PolicySyntaxError> {
+    pub(crate) fn all_but(value: &Value) -> Result<Principals, PolicySyntaxError> {
         read(value).map(Principals::AllBut)
     }
 
@@ -64,7 +64,7 @@ impl Principals {
     }
 
     /// Whether all principals belong to this account. A canonical ID is assumed to belong to it.
-    pub fn are_within(&self, account: &str) -> bool {
+    pub(crate) fn are_within(&self, account: &str) -> bool {
         match self {
             Principals::These(all) => all.iter().all(|one| match one {
                 PolicyPrincipal::Everybody => false,
@@ -77,14 +77,14 @@ impl Principals {
         }
     }
 
-    pub fn include_anonymous(&self) -> bool {
+    pub(crate) fn include_anonymous(&self) -> bool {
         match self {
             Principals::These(all) => all.contains(&PolicyPrincipal::Everybody),
             Principals::AllBut(spared) => !spared.contains(&PolicyPrincipal::Everybody),
         }
     }
 
-    pub fn include_everybody(&self) -> bool {
+    pub(crate) fn include_everybody(&self) -> bool {
         match self {
             Principals::These(all) => all.contains(&PolicyPrincipal::Everybody),
             Principals::AllBut(_) => true,

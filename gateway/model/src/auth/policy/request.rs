@@ -55,13 +55,11 @@ pub trait ConditionValues {
     }
 
     /// The value of `aws:sourceip`, so that a condition need not format and parse it.
-    #[doc(hidden)]
     fn source_address(&self) -> Option<IpAddr> {
         None
     }
 
     /// The action that MinIO has for this operation, if AWS has none of its own.
-    #[doc(hidden)]
     fn minio_action(&self) -> Option<MinioAction> {
         None
     }
@@ -160,7 +158,7 @@ impl<'a> Request<'a> {
     }
 
     /// The caller's name, if it comes from an identity provider.
-    pub fn external_user(&self) -> Option<&'a str> {
+    pub(crate) fn external_user(&self) -> Option<&'a str> {
         match self.who {
             PolicyCaller::Somebody { user, .. } => {
                 user.filter(|name| external_name::provider_of(name).is_some())
@@ -191,7 +189,7 @@ impl<'a> Request<'a> {
             .filter(|value| has_value && !(is_minio && value.is_empty()))
     }
 
-    pub fn aws_values(&self, key: &str) -> Option<Vec<Cow<'_, str>>> {
+    pub(crate) fn aws_values(&self, key: &str) -> Option<Vec<Cow<'_, str>>> {
         let values = match key {
             "aws:principalaccount"
             | "aws:principalarn"

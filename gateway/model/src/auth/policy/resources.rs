@@ -68,7 +68,7 @@ impl Resources {
     }
 
     /// Matches the request's bucket by MinIO's rules, even if the request targets an object.
-    pub fn matches_bucket(&self, request: &Request<'_>) -> Match {
+    pub(crate) fn matches_bucket(&self, request: &Request<'_>) -> Match {
         let path = request.path.as_deref();
         let bucket = path.and_then(|path| path.split('/').next());
         let with_slash = bucket.map(|bucket| format!("{bucket}/"));
@@ -97,7 +97,7 @@ impl Resources {
     }
 
     /// Compares the dialects on one example bucket for each pattern.
-    pub fn cover_same_buckets_in_both_dialects(&self) -> bool {
+    pub(crate) fn cover_same_buckets_in_both_dialects(&self) -> bool {
         let agree = |bucket: &[u8]| {
             let with_slash = [bucket, b"/"].concat();
             let in_aws = |one: &Pattern| one.matches_example(bucket);
@@ -123,7 +123,7 @@ impl Resources {
     }
 
     /// Whether they cover every resource that this action can apply to.
-    pub fn are_all(&self, action: Action, dialect: Dialect) -> bool {
+    pub(crate) fn are_all(&self, action: Action, dialect: Dialect) -> bool {
         self.0.iter().any(|named| match named {
             ResourceEntry::Everything => true,
             ResourceEntry::Path(pattern) => {

@@ -2,14 +2,14 @@
 
 use super::actions::{ActionList, Actions};
 use super::conditions::{self, Condition};
-use super::error::{PolicySyntaxError, place, quoted, refusal};
+use super::error::{PolicySyntaxError, line_and_column, quoted, refusal};
 use super::json::{JsonContent, Value};
 use super::minio_actions::{self, MinioAction};
 use super::pattern::{Match, Pattern};
 use super::principals::{Principals, Reach};
 use super::request::Request;
 use super::resources::Resources;
-use super::{PolicyKind, Syntax};
+use super::{PolicyKind, Syntax, ignored_denials};
 use crate::auth::action::{Action, ActionScope};
 use crate::object::nearest::nearest;
 
@@ -46,9 +46,9 @@ pub(super) struct Statement {
     pub counterparts: Actions,
     /// The actions that MinIO's `admin:` actions map to. Resources do not restrict them.
     pub admin_actions: Actions,
-    /// Whether the statement names an action that is rejected by builds older than cluster
-    /// version 7.
-    pub has_minio_action: bool,
+    /// See `ignored_denials::undecryptable_keys`.
+    undecryptable_keys: Vec<String>,
+    exempt_keys: Vec<String>,
     pub resources: Resources,
     /// Whether the resources are specified with `NotResource`.
     pub is_elsewhere: bool,
@@ -89,7 +89,6 @@ impl Statement {
             mut admin_actions,
             counterparts: listed_counterparts,
             named,
-            has_minio_action,
         } = ActionList::read(value_of_action, kind, syntax, on_listed)?;
         let needs_resources = is_negated || !named.is_empty();
         let mut literal_actions = named
@@ -168,7 +167,7 @@ impl Statement {
         }
         Ok(Statement {
             sid: found.sid()?,
-            line: place(text, value.at).0,
+            line: line_and_column(text, value.at).0,
             effect,
             principals,
             actions,
@@ -176,7 +175,11 @@ impl Statement {
             followers,
             counterparts,
             admin_actions,
-            has_minio_action,
+            undecryptable_keys: match effect {
+                Effect::Allow => Vec::new(),
+                Effect::Deny => ignored_denials::undecryptable_keys(value),
+            },
+            exempt_keys: ignored_denials::exempt_keys(value),
             resources,
             is_elsewhere,
             conditions,
@@ -184,7 +187,7 @@ impl Statement {
     }
 
     /// Makes the statement apply to no request.
-    pub fn clear_actions(&mut self) {
+    pub(crate) fn clear_actions(&mut self) {
         self.actions = Actions::NONE;
         self.literal_actions = Actions::NONE;
         self.followers = Actions::NONE;
@@ -224,6 +227,15 @@ impl Statement {
             true => reach,
             false => Reach::No,
         }
+    }
+
+    /// Whether it denies `kms:Decrypt` on the master key with this name.
+    pub(crate) fn denies_decrypt(&self, key: &str, request: &Request<'_>) -> bool {
+        let is_key = |pattern: &String| ignored_denials::matches(pattern, key);
+        let mut conditions = self.conditions.iter();
+        self.undecryptable_keys.iter().any(is_key)
+            && !self.exempt_keys.iter().any(is_key)
+            && conditions.all(|condition| condition.holds(request, self.effect))
     }
 
     /// The keys of the variables in its resources and conditions.

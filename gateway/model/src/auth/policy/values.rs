@@ -1,7 +1,6 @@
-//! Non-string condition values: numbers, times, addresses and ARNs.
+//! Non-string condition values: numbers, times and ARNs.
 
 use std::cmp::Ordering;
-use std::net::IpAddr;
 
 use super::Syntax;
 use super::error::PolicySyntaxError;
@@ -65,55 +64,6 @@ pub(super) fn read_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// An IP network in CIDR notation.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct CidrBlock {
-    address: IpAddr,
-    prefix: u32,
-}
-
-impl CidrBlock {
-    /// `203.0.113.0/24`, `2001:db8::/32` or one address.
-    pub fn read(text: &str) -> Option<CidrBlock> {
-        let (address, prefix) = match text.split_once('/') {
-            None => (text, None),
-            Some((address, prefix)) => (address, Some(prefix)),
-        };
-        let address: IpAddr = address.parse().ok()?;
-        let longest = if address.is_ipv4() { 32 } else { 128 };
-        let prefix = match prefix {
-            None => longest,
-            Some(digits) if digits.bytes().all(|b| b.is_ascii_digit()) => digits.parse().ok()?,
-            Some(_) => return None,
-        };
-        // 203.0.113.7 may be written as ::ffff:203.0.113.7.
-        let (address, prefix) = match address.to_canonical() {
-            short @ IpAddr::V4(_) if address.is_ipv6() && prefix >= 96 => (short, prefix - 96),
-            _ => (address, prefix),
-        };
-        (prefix <= longest).then_some(CidrBlock { address, prefix })
-    }
-
-    pub fn contains(&self, address: IpAddr) -> bool {
-        // An IPv4 client on an IPv6 socket still counts as IPv4.
-        let (ours, theirs, length) = match (self.address, address.to_canonical()) {
-            (IpAddr::V4(ours), IpAddr::V4(theirs)) => {
-                (ours.to_bits().into(), theirs.to_bits().into(), 32)
-            }
-            (IpAddr::V6(ours), IpAddr::V6(theirs)) => (ours.to_bits(), theirs.to_bits(), 128),
-            _ => return false,
-        };
-        let differing: u128 = ours ^ theirs;
-        differing.checked_shr(length - self.prefix).unwrap_or(0) == 0
-    }
-
-    /// Whether the network is so large that AWS considers a policy public if it allows access from
-    /// this network.
-    pub fn is_wide(&self) -> bool {
-        self.prefix < if self.address.is_ipv4() { 8 } else { 32 }
-    }
-}
-
 /// Six colon-separated patterns. A `*` does not match across parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Arn(Vec<Pattern>);
@@ -164,7 +114,7 @@ impl Arn {
     }
 
     /// The ARN for folded user names.
-    pub fn folded(&self, kind: NameKind, request: &Request<'_>) -> Option<Arn> {
+    pub(crate) fn folded(&self, kind: NameKind, request: &Request<'_>) -> Option<Arn> {
         let mut parts = self.0.clone();
         let name = parts.last_mut()?;
         *name = name.folded(kind, request)?;

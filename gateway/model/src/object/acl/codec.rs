@@ -176,7 +176,7 @@ pub(in crate::object) mod wire {
     }
 
     impl Grant {
-        pub fn of_id(id: &str) -> Grant {
+        pub(crate) fn of_id(id: &str) -> Grant {
             match packed(id) {
                 Some(hex) => Grant {
                     hex,

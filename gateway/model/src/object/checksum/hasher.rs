@@ -5,7 +5,7 @@ use md5::{Digest, Md5};
 use md5_many::Md5State;
 use ring::digest::{Context, SHA256};
 use sha1::Sha1;
-use sha2::{Sha256, Sha512};
+use sha2::Sha512;
 use xxhash_rust::xxh3::Xxh3Default;
 use xxhash_rust::xxh64::Xxh64;
 
@@ -16,7 +16,8 @@ pub enum RunningChecksum {
     Crc(crc_fast::Digest, usize),
     Md5(Md5),
     Sha1(Sha1),
-    Sha256(Sha256),
+    /// Without SHA extensions, `ring` is much faster than `sha2`.
+    Sha256(Context),
     Sha512(Sha512),
     XxHash64(Xxh64),
     // Boxed: its state is several times as large as the others.
@@ -33,7 +34,7 @@ impl RunningChecksum {
             Algorithm::Crc64Nvme => crc(CrcAlgorithm::Crc64Nvme),
             Algorithm::Md5 => RunningChecksum::Md5(Md5::new()),
             Algorithm::Sha1 => RunningChecksum::Sha1(Sha1::new()),
-            Algorithm::Sha256 => RunningChecksum::Sha256(Sha256::new()),
+            Algorithm::Sha256 => RunningChecksum::Sha256(Context::new(&SHA256)),
             Algorithm::Sha512 => RunningChecksum::Sha512(Sha512::new()),
             Algorithm::XxHash64 => RunningChecksum::XxHash64(Xxh64::new(0)),
             Algorithm::XxHash3 => RunningChecksum::XxHash3(Box::new(Xxh3Default::new())),
@@ -63,41 +64,11 @@ impl RunningChecksum {
             }
             RunningChecksum::Md5(digest) => digest.finalize().to_vec(),
             RunningChecksum::Sha1(digest) => digest.finalize().to_vec(),
-            RunningChecksum::Sha256(digest) => digest.finalize().to_vec(),
+            RunningChecksum::Sha256(digest) => digest.finish().as_ref().to_vec(),
             RunningChecksum::Sha512(digest) => digest.finalize().to_vec(),
             RunningChecksum::XxHash64(digest) => digest.digest().to_be_bytes().to_vec(),
             RunningChecksum::XxHash3(digest) => digest.digest().to_be_bytes().to_vec(),
             RunningChecksum::XxHash128(digest) => digest.digest128().to_be_bytes().to_vec(),
-        }
-    }
-}
-
-/// Succeeds `RunningChecksum` for object data. Without SHA extensions, the SHA-256 of `ring` is much faster than
-/// that of `sha2`, which the released type names.
-pub enum BodyChecksum {
-    Sha256(Context),
-    Other(RunningChecksum),
-}
-
-impl BodyChecksum {
-    pub fn new(algorithm: Algorithm) -> BodyChecksum {
-        match algorithm {
-            Algorithm::Sha256 => BodyChecksum::Sha256(Context::new(&SHA256)),
-            other => BodyChecksum::Other(RunningChecksum::new(other)),
-        }
-    }
-
-    pub fn update(&mut self, bytes: &[u8]) {
-        match self {
-            BodyChecksum::Sha256(context) => context.update(bytes),
-            BodyChecksum::Other(running) => running.update(bytes),
-        }
-    }
-
-    pub fn finish(self) -> Vec<u8> {
-        match self {
-            BodyChecksum::Sha256(context) => context.finish().as_ref().to_vec(),
-            BodyChecksum::Other(running) => running.finish(),
         }
     }
 }
@@ -123,7 +94,7 @@ pub struct Hasher {
     main: Algorithm,
     extra: Option<Algorithm>,
     /// All algorithms that are needed besides MD5, each once.
-    running: Vec<(Algorithm, BodyChecksum)>,
+    running: Vec<(Algorithm, RunningChecksum)>,
     len: u64,
 }
 
@@ -133,10 +104,10 @@ impl Hasher {
         let main = claims.algorithm().unwrap_or(fallback);
         let extra = also.filter(|also| *also != main);
         let signed = claims.payload.map(|_| Algorithm::Sha256);
-        let mut running: Vec<(Algorithm, BodyChecksum)> = Vec::with_capacity(3);
+        let mut running: Vec<(Algorithm, RunningChecksum)> = Vec::with_capacity(3);
         for needed in [Some(main), extra, signed].into_iter().flatten() {
             if needed != Algorithm::Md5 && running.iter().all(|(there, _)| *there != needed) {
-                running.push((needed, BodyChecksum::new(needed)));
+                running.push((needed, RunningChecksum::new(needed)));
             }
         }
         Hasher {
@@ -182,7 +153,6 @@ impl Hasher {
     }
 
     /// Like `finish`, for a body whose MD5 is already known.
-    #[doc(hidden)]
     pub fn finish_with_md5(
         self,
         md5: [u8; 16],

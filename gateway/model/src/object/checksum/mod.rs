@@ -20,7 +20,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 pub use claims::{ChecksumError, Claims};
 use crc_fast::CrcAlgorithm;
-pub use hasher::{BodyChecksum, Digests, Hasher, RunningChecksum};
+pub use hasher::{Digests, Hasher, RunningChecksum};
 pub use simd_md5::{Lane, hash_together};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -16,6 +16,7 @@ use super::keys::{MasterKey, MasterKeyId};
 use super::stored_ring::{KeyVersion, StoredKey, StoredRing};
 
 /// What a client is told about a locked key. The cause is for operators only.
+/// `minikv import` recognizes this text, so it never changes.
 pub const LOCKED: &str = "the master key has not been loaded from the key management service (KMS); `minikv status` shows the cause";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,11 +32,6 @@ impl NamedKey {
         self.versions
             .last()
             .expect("every key has at least one version")
-    }
-
-    /// The IDs of the key's versions, oldest first.
-    pub fn ids(&self) -> impl Iterator<Item = MasterKeyId> + '_ {
-        self.versions.iter().map(MasterKey::id)
     }
 }
 
@@ -223,7 +219,7 @@ impl KeyRing {
 }
 
 /// The name in an SSE-KMS key ID.
-fn key_name(id: &str) -> &str {
+pub(crate) fn key_name(id: &str) -> &str {
     let resource = match id.strip_prefix("arn:") {
         Some(arn) => arn.rsplit(':').next().unwrap_or(arn),
         None => id,
@@ -234,7 +230,6 @@ fn key_name(id: &str) -> &str {
         .unwrap_or(resource)
 }
 
-#[doc(hidden)]
 impl KeyRing {
     /// The keys of `stored` that are in plain text or in `loaded`. A key whose newest version is
     /// locked only decrypts, as does a loaded key that is no longer stored.

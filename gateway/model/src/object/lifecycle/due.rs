@@ -31,7 +31,7 @@ pub struct LifecycleCandidate<'a> {
 }
 
 /// The midnight after `days` days from `from_ms`.
-pub fn due_at(from_ms: u64, days: u32, day_ms: u64) -> u64 {
+pub(crate) fn due_at(from_ms: u64, days: u32, day_ms: u64) -> u64 {
     let over = from_ms.saturating_add(u64::from(days).saturating_mul(day_ms));
     (over / day_ms).saturating_add(1).saturating_mul(day_ms)
 }

@@ -57,7 +57,7 @@ fn opened(rest: &str, syntax: Syntax) -> Option<(QuoteContext, usize)> {
 }
 
 /// Replaces curly quotes and no-break spaces that do not belong to a value.
-pub fn straighten(text: Cow<'_, str>, syntax: Syntax) -> Result<Cow<'_, str>, TextError> {
+pub(crate) fn straighten(text: Cow<'_, str>, syntax: Syntax) -> Result<Cow<'_, str>, TextError> {
     let is_odd = |c: char| c == NO_BREAK_SPACE || meant(c, syntax).is_some();
     if syntax == Syntax::Plain || !text.contains(is_odd) {
         return Ok(text);

@@ -27,8 +27,6 @@ fn text_from_any_editor_is_decoded() {
         with_mark(b"\xef\xbb\xbf", text.into()),
         with_mark(b"\xff\xfe", utf16_le(&windows)),
         with_mark(b"\xfe\xff", utf16_be(text)),
-        utf16_le(text),
-        utf16_be(text),
     ] {
         for syntax in [Syntax::Plain, Syntax::Toml, Syntax::Json] {
             assert_eq!(read(&saved, syntax).unwrap(), text, "{saved:?}");
@@ -42,7 +40,7 @@ fn text_from_any_editor_is_decoded() {
 #[test]
 fn xml_is_read_whatever_encoding_it_declares() {
     let text = "<?xml version=\"1.0\" encoding=\"UTF-16\"?><Key>Zoë</Key>";
-    for saved in [text.into(), utf16_le(text), utf16_be(text)] {
+    for saved in [text.into(), with_mark(b"\xff\xfe", utf16_le(text))] {
         assert_eq!(read(&saved, Syntax::Xml).unwrap(), text);
     }
     let latin = b"<?xml version='1.0' encoding='ISO-8859-1'?>\n<Key>Zo\xeb</Key>";
@@ -62,12 +60,36 @@ fn invalid_text_is_rejected_with_the_line_and_a_fix() {
         (b"a\rb\r\xeb", TextError::NotUtf8 { line: 3 }),
         (b"\xff\xfea\0\n\0b", TextError::BrokenUtf16 { line: 2 }),
         (b"\xfe\xff\0a\xd8\0", TextError::BrokenUtf16 { line: 1 }),
-        (b"\xff\xfe\0\0a\0\0\0", TextError::Utf32),
+        (b"\xff\xfe\0\0a\0\0\0", TextError::Binary { line: 1 }),
         (b"one\ntwo\0three\n", TextError::Binary { line: 2 }),
     ] {
         assert_eq!(read(bytes, Syntax::Toml), Err(error), "{bytes:?}");
         assert!(error.to_string().contains("UTF-8"), "{error}");
     }
+}
+
+#[test]
+fn utf16_without_a_mark_and_utf32_are_rejected_by_name() {
+    let text = "<Key>Zoë</Key>";
+    let utf32 = |unit: fn(u32) -> [u8; 4]| -> Vec<u8> {
+        let marked = format!("\u{feff}{text}");
+        marked.chars().map(u32::from).flat_map(unit).collect()
+    };
+    for saved in [
+        utf16_le(text),
+        utf16_be(text),
+        utf32(u32::to_le_bytes),
+        utf32(u32::to_be_bytes),
+    ] {
+        for syntax in [Syntax::Plain, Syntax::Toml, Syntax::Json, Syntax::Xml] {
+            let error = read(&saved, syntax).unwrap_err().to_string();
+            assert!(
+                error.contains("UTF-32, or UTF-16 without a byte-order mark"),
+                "{error}"
+            );
+        }
+    }
+    assert_eq!(read(b"<a>\0</a>", Syntax::Xml).unwrap(), "<a>\0</a>");
 }
 
 #[test]

@@ -19,7 +19,6 @@ mod probe;
 mod report;
 mod sealed;
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -29,10 +28,10 @@ use std::time::Duration;
 use axum::body::Body;
 use futures::future::join_all;
 use http::{Method, Request, Response, StatusCode};
-use minikv_admin::http::access::Gate;
-use minikv_admin::http::cluster::{INITIAL_NODES, InitialQuestion, Introduced};
-use minikv_admin::http::guard;
-use minikv_admin::http::health::has_parameter;
+use minikv_admin::access::Gate;
+use minikv_admin::cluster::{INITIAL_NODES, InitialQuestion, Introduced};
+use minikv_admin::guard;
+use minikv_admin::health::has_parameter;
 use minikv_base::env::random;
 use minikv_config::{Config, Secret, TlsMode};
 use minikv_listener::endpoint::Endpoint;
@@ -41,8 +40,6 @@ use minikv_s3::error::refusal;
 pub use probe::{PeerProbe, ProbeError};
 pub use report::{MemberReport, NodeReport};
 pub use sealed::seal;
-pub(super) use sealed::seal_report;
-use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
 use super::address::{AddressError, parse_address};
@@ -84,23 +81,6 @@ pub struct Port<'a> {
     pub tls: Option<Tls>,
 }
 
-/// The state that a node reports.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum InitialNodeState {
-    /// The node is empty. The number identifies this run of the process, so that a node can
-    /// recognize its own response.
-    Empty(u64),
-    Member(Introduction),
-}
-
-/// The details needed to join an existing cluster.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Introduction {
-    pub token: String,
-    /// The addresses of all nodes, by ID.
-    pub nodes: BTreeMap<u64, String>,
-}
-
 /// The decision for this node.
 #[derive(Debug)]
 pub enum BootstrapDecision {
@@ -120,12 +100,12 @@ pub enum BootstrapDecision {
 fn decide(
     this: u64,
     address: &str,
-    said: &[Result<InitialNodeState, String>],
+    said: &[Result<NodeReport, String>],
 ) -> Result<BootstrapDecision, String> {
     let known = said.iter().flatten();
     let member = known.clone().find_map(|said| match said {
-        InitialNodeState::Member(cluster) => Some(cluster),
-        InitialNodeState::Empty(_) => None,
+        NodeReport::Member(cluster) => Some(cluster),
+        NodeReport::Empty(_) => None,
     });
     if let Some(cluster) = member {
         let nodes: Vec<&str> = cluster.nodes.values().map(|node| &**node).collect();
@@ -140,7 +120,7 @@ fn decide(
     }
     match said
         .iter()
-        .position(|said| *said == Ok(InitialNodeState::Empty(this)))
+        .position(|said| *said == Ok(NodeReport::Empty(this)))
     {
         Some(0) => Ok(BootstrapDecision::Begin),
         Some(_) => Err("the first node in the list will found the cluster".to_owned()),
@@ -151,18 +131,9 @@ fn decide(
     }
 }
 
-/// Waits until the listed nodes are a cluster or can form one.
-pub async fn meet(
-    config: &Config,
-    address: &str,
-    port: &Port<'_>,
-) -> Result<BootstrapDecision, InitialError> {
-    let (met, _) = meet_with_version(config, address, port).await?;
-    Ok(met)
-}
-
-/// Like `meet`, but also returns the newest cluster version that all responding nodes support.
-pub(super) async fn meet_with_version(
+/// Waits until the listed nodes are a cluster or can form one. Also returns the newest cluster version
+/// that all responding nodes support.
+pub(super) async fn meet(
     config: &Config,
     address: &str,
     port: &Port<'_>,
@@ -207,7 +178,7 @@ pub(super) async fn meet_with_version(
         let version = replies.iter().flatten().map(|(_, reads)| *reads).min();
         allows_rollout.store(rollout::waits_only_for_restart(&replies), Ordering::Release);
         let said = replies.into_iter().map(|reply| match reply {
-            Ok((report, _)) => Ok(report.into()),
+            Ok((report, _)) => Ok(report),
             Err(error) => Err(error.to_string()),
         });
         let said: Vec<_> = said.collect();
@@ -276,11 +247,11 @@ impl BootstrapHandler {
             seal(
                 self.secret.expose(),
                 &question,
-                &InitialNodeState::Empty(self.this),
+                &NodeReport::Empty(self.this),
             )
         });
         match sealed {
-            Some(sealed) => minikv_admin::http::answer(&Introduced::new(sealed)),
+            Some(sealed) => minikv_admin::answer(&Introduced::new(sealed)),
             None => {
                 let why = "The request body is invalid.";
                 refusal("InvalidRequest", StatusCode::BAD_REQUEST, why).map(Body::new)
@@ -296,18 +267,18 @@ mod tests {
 
     const THIS: u64 = 7;
 
-    fn empty(start: u64) -> Result<InitialNodeState, String> {
-        Ok(InitialNodeState::Empty(start))
+    fn empty(start: u64) -> Result<NodeReport, String> {
+        Ok(NodeReport::Empty(start))
     }
 
-    fn silent() -> Result<InitialNodeState, String> {
+    fn silent() -> Result<NodeReport, String> {
         Err("b:9001 is not responding".to_owned())
     }
 
     /// Otherwise a node that lost its disk while the others are down would found a second store.
     #[test]
     fn cluster_is_founded_only_when_all_nodes_are_up_and_empty() {
-        let decide = |said: &[Result<InitialNodeState, String>]| decide(THIS, "a:9002", said);
+        let decide = |said: &[Result<NodeReport, String>]| decide(THIS, "a:9002", said);
         assert!(matches!(
             decide(&[empty(THIS), empty(1), empty(2)]),
             Ok(BootstrapDecision::Begin)
@@ -325,11 +296,12 @@ mod tests {
 
     #[test]
     fn node_that_finds_a_cluster_replaces_its_predecessor() {
-        let cluster = Introduction {
+        let cluster = MemberReport {
             token: "T".to_owned(),
             nodes: [(1, "a:9002".to_owned()), (2, "b:9002".to_owned())].into(),
+            ..MemberReport::default()
         };
-        let said = [empty(THIS), silent(), Ok(InitialNodeState::Member(cluster))];
+        let said = [empty(THIS), silent(), Ok(NodeReport::Member(cluster))];
         for (address, wanted) in [("a:9002", Some(1)), ("c:9002", None)] {
             let Ok(BootstrapDecision::Join { join, before }) = decide(THIS, address, &said) else {
                 panic!("it does not join");

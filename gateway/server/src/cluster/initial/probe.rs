@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use minikv_admin::http::cluster::{INITIAL_NODES, InitialQuestion, Introduced};
+use minikv_admin::cluster::{INITIAL_NODES, InitialQuestion, Introduced};
 use minikv_base::env::random;
 use minikv_config::Secret;
 use minikv_model::object::etag::hex;
@@ -48,6 +48,9 @@ impl PeerProbe<'_> {
     /// Returns the node's state and the newest cluster version that it supports.
     pub async fn ask(&self, node: &str) -> Result<(NodeReport, ClusterVersion), ProbeError> {
         match tokio::time::timeout(TIMEOUT, self.exchange(node)).await {
+            Ok(Ok(Some((_, newest)))) if newest < ClusterVersion::OLDEST => Err(
+                ProbeError::Failed(format!("{node} runs a release before 0.6; upgrade it")),
+            ),
             Ok(Ok(Some(said))) => Ok(said),
             Ok(Ok(None)) => Err(ProbeError::Standalone(node.to_owned())),
             Ok(Err(why)) => Err(ProbeError::Failed(format!("{node}: {why}"))),
@@ -87,7 +90,7 @@ impl PeerProbe<'_> {
                 let said = serde_json::from_slice(&response.body).ok();
                 let said = said.and_then(|reply: Introduced| {
                     let said = sealed::open(self.secret_key.expose(), &question, &reply.sealed)?;
-                    Some((said, reply.reads()))
+                    Some((said, ClusterVersion(reply.supported_version)))
                 });
                 said.map(Some).ok_or_else(|| {
                     "it has different root credentials, or is not a minikv node".to_owned()

@@ -12,10 +12,9 @@ use minikv_base::env::random;
 use minikv_model::object::encryption::keys::DataKey;
 use ring::aead::{Aad, LessSafeKey, Nonce};
 use ring::hmac;
-use serde::Serialize;
 use zeroize::Zeroizing;
 
-use super::{InitialNodeState, NodeReport};
+use super::NodeReport;
 
 const PURPOSE: &[u8] = b"minikv initial nodes 1\0";
 const SALT: usize = 32;
@@ -36,11 +35,7 @@ fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }
 
-pub fn seal(secret: &str, question: &str, said: &InitialNodeState) -> Option<String> {
-    seal_report(secret, question, said)
-}
-
-pub(crate) fn seal_report(secret: &str, question: &str, said: &impl Serialize) -> Option<String> {
+pub fn seal(secret: &str, question: &str, said: &NodeReport) -> Option<String> {
     let mut salt = [0; SALT];
     random::fill(&mut salt);
     let mut text = serde_json::to_vec(said).ok()?;
@@ -66,7 +61,7 @@ mod tests {
 
     #[test]
     fn response_decrypts_only_with_its_challenge_and_secret() {
-        let said = InitialNodeState::Empty(7);
+        let said = NodeReport::Empty(7);
         let sealed = seal("secret", "q1", &said).unwrap();
         assert_eq!(open("secret", "q1", &sealed), Some(NodeReport::Empty(7)));
         for (secret, question) in [("another", "q1"), ("secret", "q2")] {

@@ -54,7 +54,7 @@ fn has_pipe(auth: &VaultAuth) -> bool {
 
 impl Vault {
     /// Whether the token file holds another token than at the last check or call.
-    pub fn token_has_changed(&self) -> bool {
+    pub(crate) fn token_has_changed(&self) -> bool {
         let VaultAuth::Token(credential) = &self.settings.auth else {
             return false;
         };
@@ -66,7 +66,7 @@ impl Vault {
             })
     }
 
-    pub async fn check_restart(
+    pub(crate) async fn check_restart(
         &self,
         key: &TransitKey,
         ciphertext: &str,

@@ -144,3 +144,21 @@ fn error_message_omits_the_secrets_of_the_request() {
     assert_eq!(message, "1 error: * invalid secret_id ***");
     assert_eq!(error_message(b"<html>", None), "no details");
 }
+
+/// This test makes no connections.
+#[test]
+fn plain_http_to_another_machine_needs_consent() {
+    for (address, allowed, is_accepted) in [
+        ("http://vault.invalid:8200", "false", false),
+        ("http://vault.invalid:8200", "true", true),
+        ("http://localhost:8200", "false", true),
+        ("https://vault.invalid:8200", "false", true),
+    ] {
+        let mut environment = Environment::of(APPROLE);
+        environment.set("MINIKV_VAULT_ADDR", address);
+        environment.set("MINIKV_VAULT_ALLOW_PLAINTEXT", allowed);
+        let settings = kms_settings(None, &environment, None).unwrap().vault;
+        let vault = Vault::new(settings.unwrap());
+        assert_eq!(vault.is_ok(), is_accepted, "{address} {allowed}");
+    }
+}

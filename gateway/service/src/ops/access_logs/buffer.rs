@@ -107,11 +107,11 @@ impl AccessLogBuffer {
         }
     }
 
-    pub fn takes_unfound(&self) -> bool {
+    pub(crate) fn takes_unfound(&self) -> bool {
         self.unfound.len() < MAX_UNFOUND
     }
 
-    pub fn add_unfound(&mut self, unfound: UnresolvedLine, now_ms: u64) -> BufferOutcome {
+    pub(crate) fn add_unfound(&mut self, unfound: UnresolvedLine, now_ms: u64) -> BufferOutcome {
         let bytes = self.unfound_bytes + unfound.line.len();
         if !self.takes_unfound() || bytes > MAX_UNFOUND_BYTES {
             return BufferOutcome::Lost;
@@ -127,7 +127,7 @@ impl AccessLogBuffer {
 
     /// Takes the lines whose buckets are due to be looked up. With `all`, takes them even if they
     /// are not due.
-    pub fn take_unfound(&mut self, now_ms: u64, all: bool) -> Vec<UnresolvedLine> {
+    pub(crate) fn take_unfound(&mut self, now_ms: u64, all: bool) -> Vec<UnresolvedLine> {
         if !all && now_ms < self.unfound_due_ms {
             return Vec::new();
         }
@@ -159,7 +159,7 @@ impl AccessLogBuffer {
     }
 
     /// The next due time, in ms since 1970.
-    pub fn next_ms(&self) -> Option<u64> {
+    pub(crate) fn next_ms(&self) -> Option<u64> {
         let unfound = (!self.unfound.is_empty()).then_some(self.unfound_due_ms);
         let files = self.growing.values().chain(&self.full);
         let files = files.map(|file| file.due_ms);

@@ -292,5 +292,5 @@ async fn write(
         payload,
     };
     let caller = Caller::new(Arc::new(owner), facts).ignoring_suspension();
-    put_object(ctx, &caller, request).await.map(drop)
+    put_object(ctx, &caller, request, None).await.map(drop)
 }

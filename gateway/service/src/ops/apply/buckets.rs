@@ -1,7 +1,6 @@
 //! Plans declared buckets, with the same checks as the S3 operations.
 
 use minikv_cluster::kv::snapshots::SnapshotSchedule;
-use minikv_cluster::kv::{BUCKET_SNAPSHOTS, POLICY_DIALECTS, REPLACES_TAGS, WEBSITES};
 use minikv_model::auth::policy::{Policy, PolicyKind};
 use minikv_model::auth::principal::{account_number, owner_id};
 use minikv_model::object::acl::Ownership;
@@ -28,7 +27,11 @@ use crate::ops::lifecycle::check_rules_size;
 use crate::store::{Bucket, BucketId, Limit, TenantId, Versioning};
 
 impl Planner<'_> {
-    pub fn plan_bucket(&mut self, mut change: AppliedChange, wanted: &DeclaredBucket) -> Checked {
+    pub(crate) fn plan_bucket(
+        &mut self,
+        mut change: AppliedChange,
+        wanted: &DeclaredBucket,
+    ) -> Checked {
         check_bucket_name(&wanted.name).map_err(invalid)?;
         let (tenant, of_tenant) = self.tenant(&wanted.tenant.0)?;
         let name = if of_tenant.own_names {
@@ -53,7 +56,6 @@ impl Planner<'_> {
             Some(website) if *website == Website::default() => settings.website = None,
             Some(website) => {
                 check_website(website, of_tenant.own_names).map_err(invalid)?;
-                self.require(WEBSITES);
                 settings.website = Some(website.clone());
             }
         }
@@ -68,6 +70,7 @@ impl Planner<'_> {
             change,
             write: Write::Bucket(new.clone(), (schedule != old_schedule).then_some(schedule)),
             quota: (limit != old_limit).then_some(limit),
+            is_interim: false,
         })?;
         self.snapshot.buckets.insert(name, (new, limit));
         Ok(())
@@ -96,21 +99,14 @@ impl Planner<'_> {
             Some(empty) if *empty == DeclaredSchedule::default() => None,
             Some(schedule) => Some(schedule.stored().map_err(invalid)?),
         };
-        if schedule.is_some() && schedule != old_schedule {
-            if !is_versioned {
-                return Err(invalid("snapshots require versioning = \"enabled\""));
-            }
-            self.require(BUCKET_SNAPSHOTS);
+        if schedule.is_some() && schedule != old_schedule && !is_versioned {
+            return Err(invalid("snapshots require versioning = \"enabled\""));
         }
         Ok([old_schedule, schedule])
     }
 
-    fn new_bucket(&mut self, name: &str, tenant: TenantId) -> Bucket {
+    fn new_bucket(&self, name: &str, tenant: TenantId) -> Bucket {
         let ownership = Some(self.ctx.default_ownership()).filter(|ownership| ownership.has_acls());
-        if ownership.is_some() {
-            // ACLs were added in the same cluster version.
-            self.require(REPLACES_TAGS);
-        }
         Bucket {
             id: BucketId(0),
             name: name.to_owned(),
@@ -196,9 +192,6 @@ impl Planner<'_> {
             policy
                 .stays_within(&account_number(tenant))
                 .map_err(invalid)?;
-        }
-        if policy.uses_minio_features() {
-            self.require(POLICY_DIALECTS);
         }
         settings.policy = Some(policy.text().to_owned());
         Ok(())

@@ -1,6 +1,5 @@
 //! Plans declared policies, groups, users and access keys.
 
-use minikv_cluster::kv::GROUPS_AND_PROVIDERS;
 use minikv_config::Secret;
 use minikv_config::users::{is_access_key, is_word};
 use minikv_model::auth::external_name::{self, MAX_NAME_BYTES};
@@ -17,7 +16,7 @@ use crate::declared::{DeclaredGroup, DeclaredKey, DeclaredPolicy, DeclaredUser, 
 use crate::store::TenantId;
 use crate::tenancy::identity::access_keys::{MIN_SECRET_BYTES, check_key_labels};
 use crate::tenancy::identity::change::{
-    bad_name, dialect_for, implied_scope, parse, version_for, without_duplicates,
+    bad_name, dialect_for, implied_scope, parse, without_duplicates,
 };
 use crate::tenancy::identity::groups::MAX_GROUPS_PER_USER;
 use crate::tenancy::identity::rows::{self, ALL_TENANTS};
@@ -25,13 +24,10 @@ use crate::tenancy::tenant::SHARED;
 
 impl Planner<'_> {
     /// Validates a policy that replaces `old`, and returns its text as it is stored.
-    fn policy_text(&mut self, text: &str, dialect: Dialect, old: Option<&str>) -> Checked<String> {
+    fn policy_text(text: &str, dialect: Dialect, old: Option<&str>) -> Checked<String> {
         let policy = parse(text.as_bytes(), dialect)?;
         if old != Some(policy.text()) {
             policy.check_denials().map_err(invalid)?;
-        }
-        if let Some(version) = version_for(&policy) {
-            self.require(version);
         }
         Ok(policy.text().to_owned())
     }
@@ -83,7 +79,11 @@ impl Planner<'_> {
         Ok((stored, Some(row)))
     }
 
-    pub fn plan_policy(&mut self, mut change: AppliedChange, wanted: &DeclaredPolicy) -> Checked {
+    pub(crate) fn plan_policy(
+        &mut self,
+        mut change: AppliedChange,
+        wanted: &DeclaredPolicy,
+    ) -> Checked {
         let name = &wanted.name;
         if !is_word(name) {
             return Err(bad_name(("a policy", 1), name));
@@ -113,7 +113,7 @@ impl Planner<'_> {
         }
         let dialect = dialect_for(wanted.dialect, old.as_ref().map(|old| old.dialect))?;
         let new = rows::PolicyRow {
-            text: self.policy_text(
+            text: Self::policy_text(
                 &wanted.document,
                 dialect,
                 old.as_ref().map(|old| &*old.text),
@@ -128,8 +128,11 @@ impl Planner<'_> {
         self.put(change, tenant, key, &new)
     }
 
-    pub fn plan_group(&mut self, mut change: AppliedChange, wanted: &DeclaredGroup) -> Checked {
-        self.require(GROUPS_AND_PROVIDERS);
+    pub(crate) fn plan_group(
+        &mut self,
+        mut change: AppliedChange,
+        wanted: &DeclaredGroup,
+    ) -> Checked {
         let (tenant, _) = self.tenant(&wanted.tenant.0)?;
         (change.name, _) = self.principal(tenant, &wanted.name)?;
         let key = rows::group_key(tenant, &change.name);
@@ -173,21 +176,21 @@ impl Planner<'_> {
         Ok(without_duplicates(names))
     }
 
-    pub fn plan_user(&mut self, mut change: AppliedChange, wanted: &DeclaredUser) -> Checked {
+    pub(crate) fn plan_user(
+        &mut self,
+        mut change: AppliedChange,
+        wanted: &DeclaredUser,
+    ) -> Checked {
         let (tenant, _) = self.tenant(&wanted.tenant.0)?;
         (change.name, _) = self.principal(tenant, &wanted.name)?;
         let key = rows::user_key(tenant, &change.name);
         let old = self.get(key.clone())?;
         change.created = old.is_none();
-        let old = old.unwrap_or_else(|| {
-            rows::User::created_by_admin(&change.name, self.snapshot.version, self.ctx.now_ms())
-        });
+        let old =
+            old.unwrap_or_else(|| rows::User::created_by_admin(&change.name, self.ctx.now_ms()));
         let mut new = old.clone();
         new.enabled = wanted.enabled.unwrap_or(old.enabled);
         new.self_service_keys = wanted.self_service_keys.unwrap_or(old.self_service_keys);
-        if new.self_service_keys {
-            self.require(GROUPS_AND_PROVIDERS);
-        }
         if let Some(names) = &wanted.policies {
             new.policies = self.policy_names(tenant, names)?;
         }
@@ -204,7 +207,6 @@ impl Planner<'_> {
         wanted: &DeclaredKey,
     ) -> Checked<(String, rows::User)> {
         if wanted.user == rows::ROOT_USER && tenant == DEFAULT_TENANT && wanted.claims.is_none() {
-            self.require(GROUPS_AND_PROVIDERS);
             return Ok((wanted.user.clone(), rows::User::root()));
         }
         let (name, provider) = self.principal(tenant, &wanted.user)?;
@@ -234,7 +236,7 @@ impl Planner<'_> {
         Ok(is_live.then_some(key))
     }
 
-    pub fn plan_key(&mut self, mut change: AppliedChange, wanted: &DeclaredKey) -> Checked {
+    pub(crate) fn plan_key(&mut self, mut change: AppliedChange, wanted: &DeclaredKey) -> Checked {
         let (ctx, id) = (self.ctx, &wanted.access_key);
         if !is_access_key(id) {
             return Err(bad_name(("an access key", 3), id));
@@ -306,9 +308,6 @@ impl Planner<'_> {
         key.name = wanted.name.clone().unwrap_or(key.name);
         key.description = wanted.description.clone().unwrap_or(key.description);
         check_key_labels(&key.name, &key.description).map_err(invalid)?;
-        if !key.name.is_empty() || !key.description.is_empty() {
-            self.require(GROUPS_AND_PROVIDERS);
-        }
         key.claims = wanted.claims.clone().or(key.claims);
         match wanted.policy.as_deref() {
             None if wanted.policy_dialect.is_some() => {
@@ -321,8 +320,11 @@ impl Planner<'_> {
                     wanted.policy_dialect,
                     key.policy.is_some().then_some(key.policy_dialect),
                 )?;
-                key.policy =
-                    Some(self.policy_text(text, key.policy_dialect, key.policy.as_deref())?);
+                key.policy = Some(Self::policy_text(
+                    text,
+                    key.policy_dialect,
+                    key.policy.as_deref(),
+                )?);
             }
         }
         Ok(key)

@@ -18,6 +18,7 @@ mod diff;
 mod export;
 mod export_pages;
 mod identities;
+mod interim;
 mod named;
 mod order;
 mod plan;
@@ -83,12 +84,17 @@ pub async fn apply_state(
 ) -> Result<Vec<AppliedChange>, ChangeError> {
     let kv = open(ctx, caller).await?;
     let (mut applied, mut shortest, mut stalled) = (Vec::new(), usize::MAX, 0);
+    let mut is_whole = false;
     'planning: while stalled < MAX_STALLED_PLANS {
-        let mut stored = Snapshot::read_declared(kv, state).await?;
+        let mut stored = Snapshot::read_declared(kv, state, is_whole).await?;
         stored.read_bucket_snapshots(kv, state).await?;
         let rows = stored.rows.clone();
-        let (steps, version) = Planner::new(ctx, stored).plan(state)?;
-        let steps = order::restrictions_first(steps, rows);
+        let steps = Planner::new(ctx, stored).plan(state)?;
+        if !is_whole && order::needs_all_rows(&steps) {
+            is_whole = true;
+            continue;
+        }
+        let steps = order::restrictions_first(steps, rows)?;
         if options.existing == ExistingItems::Reject
             && let Some(step) = steps.iter().find(|step| !step.change.created)
         {
@@ -105,9 +111,9 @@ pub async fn apply_state(
             )));
         }
         if options.dry_run {
-            return Ok(steps.into_iter().map(|step| step.change).collect());
+            let steps = steps.into_iter().filter(|step| !step.is_interim);
+            return Ok(steps.map(|step| step.change).collect());
         }
-        kv.require_version(version).await?;
         stalled += u32::from(steps.len() >= shortest);
         shortest = shortest.min(steps.len());
         let has_new_tenants = steps
@@ -126,7 +132,7 @@ pub async fn apply_state(
                 step.change.record(audit, caller, result.is_err());
             }
             result?;
-            applied.push(step.change);
+            applied.extend((!step.is_interim).then_some(step.change));
         }
         if applied.iter().any(|change| {
             change.kind == ItemKind::User

@@ -19,7 +19,12 @@ use crate::tenancy::identity::rows::{self, ALL_TENANTS};
 const MAX_ITEMS: usize = 1_000;
 
 impl Snapshot {
-    pub async fn read_declared(kv: &Kv, state: &DeclaredState) -> Result<Snapshot, KvError> {
+    /// Reads everything if `is_whole`.
+    pub(crate) async fn read_declared(
+        kv: &Kv,
+        state: &DeclaredState,
+        is_whole: bool,
+    ) -> Result<Snapshot, KvError> {
         let DeclaredState {
             tenants,
             policies,
@@ -30,7 +35,7 @@ impl Snapshot {
             targets,
         } = state;
         let identities = policies.len() + groups.len() + users.len() + keys.len();
-        if identities + tenants.len() + buckets.len() + targets.len() > MAX_ITEMS {
+        if is_whole || identities + tenants.len() + buckets.len() + targets.len() > MAX_ITEMS {
             let has_quotas = tenants.iter().any(|tenant| tenant.quota.is_some())
                 || buckets.iter().any(|bucket| bucket.quota.is_some());
             return Snapshot::read(kv, has_quotas).await;
@@ -43,7 +48,6 @@ impl Snapshot {
                 bucket_snapshots: BTreeMap::new(),
                 rows: BTreeMap::new(),
                 targets: BTreeMap::new(),
-                version: kv.cluster_version(),
             };
             snapshot.fill(view, state)?;
             Ok(snapshot)

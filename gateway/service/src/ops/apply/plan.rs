@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use minikv_cluster::kv::snapshots::SnapshotSchedule;
-use minikv_cluster::kv::{ClusterVersion, TENANT_RATES, Tenant, TenantRates};
+use minikv_cluster::kv::{Tenant, TenantRates};
 use minikv_config::users::is_word;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,6 +30,8 @@ pub(super) struct Step {
     pub write: Write,
     /// The new quota of the tenant or bucket, if it changes.
     pub quota: Option<Limit>,
+    /// Whether a later step completes the change (`interim`).
+    pub is_interim: bool,
 }
 
 pub(super) enum Write {
@@ -72,8 +74,6 @@ pub(super) struct Planner<'a> {
     pub ctx: &'a OpContext,
     pub snapshot: Snapshot,
     steps: Vec<Step>,
-    /// The cluster version that the steps require.
-    version: ClusterVersion,
     inputs: Vec<(Bytes, Option<Bytes>)>,
     seen: BTreeSet<(String, Option<String>)>,
 }
@@ -82,7 +82,6 @@ impl<'a> Planner<'a> {
     pub fn new(ctx: &'a OpContext, snapshot: Snapshot) -> Planner<'a> {
         Planner {
             ctx,
-            version: snapshot.version,
             snapshot,
             steps: Vec::new(),
             inputs: Vec::new(),
@@ -91,7 +90,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Tenants come first, and keys last, so that a new key finds its buckets.
-    pub fn plan(mut self, state: &DeclaredState) -> Checked<(Vec<Step>, ClusterVersion)> {
+    pub fn plan(mut self, state: &DeclaredState) -> Checked<Vec<Step>> {
         let change = AppliedChange::new;
         for one in &state.tenants {
             self.item(
@@ -145,7 +144,7 @@ impl<'a> Planner<'a> {
                 Self::plan_key,
             )?;
         }
-        Ok((self.steps, self.version))
+        Ok(self.steps)
     }
 
     fn item<T>(
@@ -160,10 +159,6 @@ impl<'a> Planner<'a> {
             ChangeError::Kv(_) => error,
             error => invalid(format!("{item}: {error}")),
         })
-    }
-
-    pub fn require(&mut self, version: ClusterVersion) {
-        self.version = self.version.max(version);
     }
 
     /// Returns whether the step changes anything.
@@ -206,6 +201,7 @@ impl<'a> Planner<'a> {
             change,
             write,
             quota: None,
+            is_interim: false,
         })? {
             self.snapshot.rows.insert(key, row);
         }
@@ -266,9 +262,6 @@ impl<'a> Planner<'a> {
             .rate_limits
             .map_or(Ok(old_rates), DeclaredRateLimits::rates);
         let rates = rates.map_err(invalid)?;
-        if rates != old_rates {
-            self.require(TENANT_RATES);
-        }
         change.compare(
             &describe_tenant(&old, old_limit, old_rates),
             &describe_tenant(&new, limit, rates),
@@ -282,6 +275,7 @@ impl<'a> Planner<'a> {
             change,
             write,
             quota: (limit != old_limit).then_some(limit),
+            is_interim: false,
         })?;
         self.snapshot.tenants.insert(name.clone(), (new, limit));
         Ok(())

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use minikv_cluster::kv::snapshots::BucketSnapshots;
-use minikv_cluster::kv::{ClusterVersion, Kv, SharedTable, Tenant, TenantRates};
+use minikv_cluster::kv::{Kv, SharedTable, Tenant, TenantRates};
 use minikv_config::users::DEMO_TENANT;
 
 use crate::declared::{DeclaredState, DeclaredVersioning};
@@ -24,7 +24,6 @@ pub(super) struct Snapshot {
     pub rows: BTreeMap<Bytes, Bytes>,
     /// The rows of notification targets, by full name.
     pub targets: BTreeMap<String, Bytes>,
-    pub version: ClusterVersion,
 }
 
 pub(super) fn is_reserved(tenant: &str) -> bool {
@@ -69,11 +68,10 @@ impl Snapshot {
             buckets: buckets.collect(),
             bucket_snapshots: BTreeMap::new(),
             rows,
-            version: kv.cluster_version(),
         })
     }
 
-    pub async fn read_bucket_snapshots(
+    pub(crate) async fn read_bucket_snapshots(
         &mut self,
         kv: &Kv,
         state: &DeclaredState,

@@ -32,7 +32,11 @@ fn describe_target(name: &str, definition: &Definition) -> DeclaredTarget {
 }
 
 impl Planner<'_> {
-    pub fn plan_target(&mut self, mut change: AppliedChange, wanted: &DeclaredTarget) -> Checked {
+    pub(crate) fn plan_target(
+        &mut self,
+        mut change: AppliedChange,
+        wanted: &DeclaredTarget,
+    ) -> Checked {
         if !wanted.options_env.is_empty() || !wanted.options_file.is_empty() {
             return Err(invalid(
                 "options-env and options-file are valid only in a file",
@@ -88,11 +92,11 @@ impl Planner<'_> {
                 new: Value::Null,
             }));
         change.name = name;
-        self.require(new.needed_version());
         self.add(Step {
             change,
             write: Write::Target(stored, new),
             quota: None,
+            is_interim: false,
         })
         .map(drop)
     }

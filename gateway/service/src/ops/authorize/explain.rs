@@ -31,7 +31,7 @@ impl ResolvedBucket<'_> {
     }
 
     /// The tags and ACL of the object's newest version, if they can affect the decision.
-    pub async fn facts_that_count(
+    pub(crate) async fn facts_that_count(
         &self,
         action: Action,
         key: Option<&str>,
@@ -48,7 +48,7 @@ impl ResolvedBucket<'_> {
     }
 
     /// The decision for `who`, which need not be this request's caller.
-    pub fn decision_for(
+    pub(crate) fn decision_for(
         &self,
         who: &Caller,
         action: Action,

@@ -159,7 +159,10 @@ impl GuardedStore {
 impl<'a> AuthorizedBucket<'a> {
     /// Resolves the source bucket of a copy into this bucket. Usually it is the same bucket, which
     /// is not looked up again.
-    pub async fn find_source(&self, asked: &BucketRef) -> Result<ResolvedBucket<'a>, OpError> {
+    pub(crate) async fn find_source(
+        &self,
+        asked: &BucketRef,
+    ) -> Result<ResolvedBucket<'a>, OpError> {
         let vault = self.visit.vault;
         let caller = self.visit.caller.clone();
         let mut suspensions = self.visit.suspensions;

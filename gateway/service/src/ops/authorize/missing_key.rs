@@ -32,7 +32,7 @@ impl ResolvedBucket<'_> {
     }
 
     /// Whether `absent` returns its error.
-    pub fn may_learn_absence(&self, key: &str) -> bool {
+    pub(crate) fn may_learn_absence(&self, key: &str) -> bool {
         self.follows_minio() || matches!(self.decide_listing(key), Decision::Allowed(_))
     }
 
@@ -98,7 +98,7 @@ impl ResolvedBucket<'_> {
 
 impl AuthorizedBucket<'_> {
     /// Whether the caller may learn that the key is missing, although `settle` would deny the read.
-    pub fn reveals_only_absence(&self, key: &str) -> bool {
+    pub(crate) fn reveals_only_absence(&self, key: &str) -> bool {
         self.late
             .as_ref()
             .is_some_and(|late| self.may_only_list(late.actions, key))

@@ -83,7 +83,7 @@ impl GuardedStore {
     }
 
     #[cfg(test)]
-    pub fn take_lookups(&self) -> crate::store::Lookups {
+    pub(crate) fn take_lookups(&self) -> crate::store::Lookups {
         self.store.take_lookups()
     }
 }
@@ -188,7 +188,7 @@ impl<'a> ResolvedBucket<'a> {
     }
 
     /// Sets the tags from the request body.
-    pub fn with_tags(self, tags: &'a Tags) -> ResolvedBucket<'a> {
+    pub(crate) fn with_tags(self, tags: &'a Tags) -> ResolvedBucket<'a> {
         ResolvedBucket {
             new_tags: Some(tags),
             ..self
@@ -234,7 +234,7 @@ impl<'a> ResolvedBucket<'a> {
     }
 
     /// Authorizes actions on a version that was already listed or looked up.
-    pub fn permit_version(
+    pub(crate) fn permit_version(
         &self,
         actions: impl Into<Actions>,
         key: &str,
@@ -258,7 +258,7 @@ impl<'a> ResolvedBucket<'a> {
 
     /// Like `open`, for a version that is looked up before anything about it is returned or
     /// changed.
-    pub fn open_version(
+    pub(crate) fn open_version(
         self,
         actions: Actions,
         key: &str,
@@ -285,7 +285,7 @@ impl<'a> ResolvedBucket<'a> {
     }
 
     /// Like `open`, for a call on many keys.
-    pub fn store_for(
+    pub(crate) fn store_for(
         &self,
         actions: impl Into<Actions>,
         key: Option<&str>,
@@ -428,19 +428,19 @@ impl<'a> ResolvedBucket<'a> {
     }
 
     /// Whether the bucket is in its tenant's own namespace, which other callers cannot address.
-    pub fn has_own_name(&self) -> bool {
+    pub(crate) fn has_own_name(&self) -> bool {
         self.stored_name.is_some()
     }
 
     /// Whether objects in this bucket might have an ACL. This can be true even if ACLs are now
     /// disabled.
-    pub fn may_have_acls(&self) -> bool {
+    pub(crate) fn may_have_acls(&self) -> bool {
         self.rules.ownership.is_some()
     }
 
     /// The owner of an object whose record names `recorded`. `None` means the bucket owner, who owns
     /// every object while ACLs are disabled.
-    pub fn effective_owner<T>(&self, recorded: Option<T>) -> Option<T> {
+    pub(crate) fn effective_owner<T>(&self, recorded: Option<T>) -> Option<T> {
         recorded.filter(|_| self.rules.has_acls())
     }
 
@@ -462,7 +462,7 @@ impl<'a> ResolvedBucket<'a> {
     }
 
     /// The bucket settings that affect object operations, decoded once.
-    pub fn object_settings(&self) -> Result<&ObjectSettings, OpError> {
+    pub(crate) fn object_settings(&self) -> Result<&ObjectSettings, OpError> {
         static DEFAULT: ObjectSettings = ObjectSettings::DEFAULT;
         if self.settings.is_empty() {
             return Ok(&DEFAULT);
@@ -489,7 +489,7 @@ impl<'a> AuthorizedBucket<'a> {
     }
 
     /// Whether the decision is deferred to `settle`.
-    pub fn is_undecided(&self) -> bool {
+    pub(crate) fn is_undecided(&self) -> bool {
         self.late.is_some()
     }
 
@@ -505,7 +505,7 @@ impl<'a> AuthorizedBucket<'a> {
     }
 
     /// Returns only the bucket state.
-    pub fn into_facts(self) -> Bucket {
+    pub(crate) fn into_facts(self) -> Bucket {
         self.visit.facts
     }
 }

@@ -102,7 +102,7 @@ impl From<Action> for Actions {
 }
 
 impl Actions {
-    pub fn and_if(mut self, is_needed: bool, action: Action) -> Actions {
+    pub(crate) fn and_if(mut self, is_needed: bool, action: Action) -> Actions {
         if is_needed {
             let free = self.0.iter_mut().find(|place| place.is_none());
             *free.expect("no call needs more than six actions") = Some(action);
@@ -114,7 +114,7 @@ impl Actions {
         self.0.into_iter().flatten()
     }
 
-    pub fn has_write(self) -> bool {
+    pub(crate) fn has_write(self) -> bool {
         self.iter()
             .any(|action| AccessKind::from(action) == AccessKind::Write)
     }
@@ -177,7 +177,7 @@ pub fn judge(
 }
 
 /// Reports unreadable settings as corrupt data.
-pub fn damaged_settings(bucket: &Bucket, what: impl ToString) -> OpError {
+pub(crate) fn damaged_settings(bucket: &Bucket, what: impl ToString) -> OpError {
     OpError::Damaged {
         object: format!("the settings of bucket {}", bucket.name),
         what: what.to_string(),

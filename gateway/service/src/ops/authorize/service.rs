@@ -157,7 +157,7 @@ impl<'a> Service<'a> {
     }
 
     /// The access rules of a listed bucket.
-    pub fn rules_of(&self, bucket: &Bucket) -> Arc<BucketRules> {
+    pub(crate) fn rules_of(&self, bucket: &Bucket) -> Arc<BucketRules> {
         self.vault.rules.of(bucket)
     }
 
@@ -170,7 +170,7 @@ impl<'a> Service<'a> {
     }
 
     /// Whether the caller may list the top level of a bucket, or get its location.
-    pub fn may_browse(&self, bucket: &Bucket) -> bool {
+    pub(crate) fn may_browse(&self, bucket: &Bucket) -> bool {
         let top_level = [("prefix", ""), ("delimiter", "/")];
         let top_level = top_level.map(|(name, value)| (name, Some(value.to_owned())));
         let browsing = Service {

@@ -14,7 +14,7 @@ use minikv_model::auth::suspension::{AccessKind, Suspended, Suspensions};
 use super::{Actions, ResolvedBucket};
 use crate::ops::{OpContext, OpError};
 
-/// `OpError` cannot gain a variant, so the response takes the reason from the caller.
+/// A suspension is a denial to the code that handles errors. The response takes the reason from the caller.
 pub(super) fn check(
     suspensions: &Suspensions,
     caller: &Caller,

@@ -10,7 +10,7 @@ use crate::store::{Version, VersionSelector};
 
 impl<'a> ResolvedBucket<'a> {
     /// Whether the selected version must be looked up, and authorized again with `with_id_of`.
-    pub fn depends_on_listed_id(&self, which: &VersionSelector) -> bool {
+    pub(crate) fn depends_on_listed_id(&self, which: &VersionSelector) -> bool {
         if !matches!(which, VersionSelector::Id(_)) {
             return false;
         }
@@ -19,7 +19,7 @@ impl<'a> ResolvedBucket<'a> {
     }
 
     /// Authorizes with the ID that listings show for `version`, instead of the one in the request.
-    pub fn with_id_of(&self, version: &Version) -> ResolvedBucket<'a> {
+    pub(crate) fn with_id_of(&self, version: &Version) -> ResolvedBucket<'a> {
         self.clone()
             .overriding([("versionId", Some(client_id(version)))])
     }

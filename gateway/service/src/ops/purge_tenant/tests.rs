@@ -65,7 +65,7 @@ impl<'a> Customer<'a> {
             let mut request = put(bucket, &format!("{prefix}{number:04}"), 1);
             request.lock = lock;
             request.payload.claims.checksum = Some((Algorithm::Crc32, Algorithm::Crc32.of(b"a")));
-            let written = ops::put_object(&self.world.ctx, &self.admin, request);
+            let written = ops::put_object(&self.world.ctx, &self.admin, request, None);
             Box::pin(written).await.unwrap();
         });
         writes.await;
@@ -77,7 +77,9 @@ impl<'a> Customer<'a> {
             key: "incomplete".to_owned(),
             ..ops::CreateMultipartUpload::default()
         };
-        let started = ops::create_multipart_upload(&self.world.ctx, &self.admin, upload);
+        let conditions = Default::default();
+        let started =
+            ops::create_multipart_upload(&self.world.ctx, &self.admin, upload, &conditions);
         started.await.unwrap();
     }
 
@@ -171,7 +173,9 @@ async fn purge_that_restarts_after_every_step_deletes_all_of_one_tenant() {
         key: "k0000".to_owned(),
         ..ops::DeleteObject::default()
     };
-    ops::delete_object(ctx, &acme.admin, marker).await.unwrap();
+    ops::delete_object(ctx, &acme.admin, marker, None)
+        .await
+        .unwrap();
     let no_deletes = br#"{"Version":"2012-10-17","Statement":{"Effect":"Deny","Principal":"*","Action":"s3:Delete*","Resource":["arn:aws:s3:::history","arn:aws:s3:::history/*"]}}"#;
     let policy = ops::put_bucket_policy(ctx, &acme.admin, &history, no_deletes);
     policy.await.unwrap();

@@ -107,7 +107,7 @@ impl ReplicationLink {
     }
 
     /// The replica of a version.
-    pub async fn replica_of(
+    pub(crate) async fn replica_of(
         &self,
         key: &str,
         revision: Revision,

@@ -34,10 +34,10 @@ pub enum Blame {
 }
 
 /// The number of attempts that rule out a brief fault.
-pub const FEW_TRIES: u32 = 4;
+pub(crate) const FEW_TRIES: u32 = 4;
 /// The number of attempts if the cause might be a misconfiguration that will be fixed soon. With
 /// the delivery queue's backoff, these attempts take several minutes.
-pub const MANY_TRIES: u32 = 12;
+pub(crate) const MANY_TRIES: u32 = 12;
 
 /// Error codes that concern the whole site, the access key or the bucket, rather than one object.
 const OF_SITE: &[&str] = &[
@@ -76,7 +76,7 @@ const OF_OBJECT: &[&str] = &[
 ];
 
 impl ReplicateError {
-    pub fn blame(&self) -> Blame {
+    pub(crate) fn blame(&self) -> Blame {
         match self {
             // MinIO reports a disk that fills during an upload as `InternalError`.
             ReplicateError::Store(StoreError::Refused { message, .. })
@@ -122,7 +122,7 @@ impl ReplicateError {
     }
 
     /// Whether the version is encrypted with SSE-C, so that only the client has the key.
-    pub fn needs_client(&self) -> bool {
+    pub(crate) fn needs_client(&self) -> bool {
         matches!(
             self,
             ReplicateError::Here(OpError::Encryption(EncryptionError::KeyNeeded))

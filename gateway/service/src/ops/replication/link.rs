@@ -121,7 +121,7 @@ impl ReplicationLink {
     }
 
     /// Replaces the rules. Returns whether they changed.
-    pub fn set_rules(&self, rules: Vec<BucketReplicationRule>) -> bool {
+    pub(crate) fn set_rules(&self, rules: Vec<BucketReplicationRule>) -> bool {
         let mut known = self.rules.write();
         let are_others = **known != rules;
         if are_others {
@@ -139,7 +139,7 @@ impl ReplicationLink {
         own_name(&self.bucket.name)
     }
 
-    pub fn bucket_ref(&self) -> BucketRef {
+    pub(crate) fn bucket_ref(&self) -> BucketRef {
         BucketRef::named(self.own_name())
     }
 
@@ -194,7 +194,7 @@ impl ReplicationLink {
     }
 
     /// Whether the destination bucket has object lock. Queried once.
-    pub async fn takes_locks(&self) -> Result<bool, ReplicateError> {
+    pub(crate) async fn takes_locks(&self) -> Result<bool, ReplicateError> {
         let ask = || async {
             let ask = StoreRequest::bucket(Method::GET, &self.to.bucket).query("object-lock", "");
             let error = match self.ask(ask).await {
@@ -218,7 +218,7 @@ impl ReplicationLink {
         self.takes_locks.get_or_try_init(ask).await.copied()
     }
 
-    pub fn set_listed(&self, report: &Report) {
+    pub(crate) fn set_listed(&self, report: &Report) {
         *self.listed.lock() = report
             .failures
             .iter()
@@ -232,7 +232,7 @@ impl ReplicationLink {
             .contains(&version_hash(source.key, source.version))
     }
 
-    pub fn begin_resync(&self, is_asked: bool) {
+    pub(crate) fn begin_resync(&self, is_asked: bool) {
         self.tries.lock().forget_resync(None);
         *self.resyncs.lock() = Some(is_asked);
         self.has_missed.store(false, Ordering::Release);
@@ -246,7 +246,7 @@ impl ReplicationLink {
         *self.resyncs.lock() = Some(true);
     }
 
-    pub fn end_resync(&self) {
+    pub(crate) fn end_resync(&self) {
         if self.has_missed.load(Ordering::Acquire) {
             return;
         }
@@ -256,12 +256,12 @@ impl ReplicationLink {
     }
 
     /// Whether the running resync was requested explicitly. `None` if no resync is running.
-    pub fn resyncs(&self) -> Option<bool> {
+    pub(crate) fn resyncs(&self) -> Option<bool> {
         *self.resyncs.lock()
     }
 
     /// Records that changes before this time may already be at the destination.
-    pub fn doubt_until(&self, time_ms: u64) {
+    pub(crate) fn doubt_until(&self, time_ms: u64) {
         self.unsure_until_ms.fetch_max(time_ms, Ordering::AcqRel);
     }
 

@@ -43,7 +43,7 @@ pub use rules::{
 };
 pub use runner::run;
 pub use setup::{ReplicationChange, RuleSelection, add_replication, remove_replication};
-pub use status::{LinkLine, dismiss_failures, first_links, link_page, links, start_resync};
+pub use status::{LinkLine, dismiss_failures, first_links, link_page, start_resync};
 use tokio::sync::Notify;
 
 use crate::ops::OpContext;

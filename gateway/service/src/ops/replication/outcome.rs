@@ -99,7 +99,7 @@ impl ReplicationLink {
     }
 
     /// Removes the failure of a version that was just sent.
-    pub async fn unlist(&self, source: VersionToReplicate<'_>) -> Result<(), SendError> {
+    pub(crate) async fn unlist(&self, source: VersionToReplicate<'_>) -> Result<(), SendError> {
         if self.is_listed(source) {
             self.change_report(&|report| report.repair(source.key, source.version))
                 .await?;
@@ -108,7 +108,7 @@ impl ReplicationLink {
     }
 
     /// Rechecks every listed failure.
-    pub async fn recheck_all(&self) -> Result<(), SendError> {
+    pub(crate) async fn recheck_all(&self) -> Result<(), SendError> {
         for failed in self.change_report(&|_| {}).await?.failures {
             let _turn = self.turn(failed.key.as_bytes()).await;
             let _slot = self.site.requests.acquire().await;

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use minikv_cluster::kv::{Kv, KvError, SharedTable};
+use minikv_model::object::json;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -107,7 +108,7 @@ impl Report {
     }
 
     /// Also retries the abandoned versions, which stay listed until that succeeds.
-    pub fn begin_resync(&mut self, now_ms: u64, is_asked: bool) {
+    pub(crate) fn begin_resync(&mut self, now_ms: u64, is_asked: bool) {
         self.recounted = self.failed.saturating_sub(self.failures.len() as u64);
         self.resync = Some(Resync {
             begun_ms: now_ms,
@@ -140,7 +141,7 @@ impl Report {
             if old.as_ref() == Some(&new) {
                 return Ok(new);
             }
-            let text = serde_json::to_vec(&new).unwrap_or_default();
+            let text = json::encode(&new);
             let key = Bytes::copy_from_slice(link.as_bytes());
             if kv
                 .put_shared_row(TABLE, key, revision, Some(text.into()))
@@ -177,9 +178,9 @@ mod tests {
             report.begin_resync(round, true);
             assert_eq!((report.failed, &*report.failures[0].key), (50, "0"));
         }
-        let text = serde_json::to_vec(&report).unwrap_or_default();
+        let text = json::encode(&report);
         assert!(text.len() < LIST_BYTES + 2_000);
-        assert_eq!(Report::decode(&text), report);
+        assert_eq!(Report::decode(text.as_bytes()), report);
         report.repair("0", "v");
         report.repair("1", "another");
         assert_eq!(report.dismiss(Some("1")), 1);

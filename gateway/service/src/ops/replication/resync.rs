@@ -240,7 +240,7 @@ impl ReplicationLink {
 
     /// Sends the versions that the destination is missing, and returns how many. `versions` is
     /// ordered newest first.
-    pub async fn bring_up(
+    pub(crate) async fn bring_up(
         &self,
         key: &str,
         versions: &[LocalVersion],

@@ -3,14 +3,13 @@
 //! Always true:
 //! * a rule is accepted only if its destination bucket exists, has versioning enabled and, as far
 //!   as the destination reports, does not replicate back to this bucket;
-//! * a bucket gets a new destination only if no other tenant's rule has it;
+//! * a bucket gets a new destination only if no other tenant has had it;
 //! * a new rule starts at the moment it is set, and an existing rule continues from its current
 //!   position even if it was modified.
 
 use std::collections::BTreeMap;
 
 use http::{HeaderMap, Method};
-use minikv_base::ids::TenantId;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::replication::{Destination, Replication, check};
@@ -99,7 +98,7 @@ pub async fn put_bucket_replication(
         if !stores.contains_key(&to) {
             let own = bucket.store().kv().store_id().await.map_err(failed)?;
             let store =
-                ask_destination(ctx, &to, bucket.tenant, &format!("{own}/{}", bucket.name)).await?;
+                ask_destination(ctx, &to, &bucket, &format!("{own}/{}", bucket.name)).await?;
             stores.insert(to.clone(), store);
         }
         rule.store = stores.get(&to).cloned().flatten();
@@ -114,7 +113,7 @@ pub async fn put_bucket_replication(
         .clone();
     }
     for to in stores.keys() {
-        check_unused(ctx, &bucket, to).await?;
+        claim(ctx, &bucket, to).await?;
     }
     change_settings(&bucket, |settings| {
         settings.replication = Some(new.clone());
@@ -124,8 +123,8 @@ pub async fn put_bucket_replication(
     Ok(())
 }
 
-/// Rejects a destination that is new to this bucket, if another tenant replicates to it.
-pub(super) async fn check_unused(
+/// Reserves a destination that is new to this bucket for its tenant.
+pub(super) async fn claim(
     ctx: &OpContext,
     bucket: &Bucket,
     to: &Destination,
@@ -137,8 +136,8 @@ pub(super) async fn check_unused(
     {
         return Ok(());
     }
-    let unused = ctx.outbound().check_destination_unused(to, bucket.tenant);
-    unused.await.map_err(|error| site_error(error, to))
+    let claimed = ctx.outbound().claim_destination(to, bucket.tenant, true);
+    claimed.await.map_err(|error| site_error(error, to))
 }
 
 pub(super) fn site_error(
@@ -154,16 +153,16 @@ pub(super) fn site_error(
     }
 }
 
-/// Rejects a destination that does not support versions or that replicates to `own` (this store and
-/// bucket). Returns the destination's store ID, if it reports one.
+/// Rejects a destination that does not support versions, hides its object lock, or replicates to `own`
+/// (this store and bucket). Returns the destination's store ID, if it reports one.
 pub(super) async fn ask_destination(
     ctx: &OpContext,
     to: &Destination,
-    tenant: TenantId,
+    source: &Bucket,
     own: &str,
 ) -> Result<Option<String>, OpError> {
     let Destination { site, bucket } = to;
-    let found = ctx.outbound().site_for(site, tenant).await;
+    let found = ctx.outbound().site_for(site, source.tenant).await;
     let store = found.map_err(|error| site_error(error, to))?.0.brief();
     let versioning = StoreRequest::bucket(Method::GET, bucket).query("versioning", "");
     let versioning = store.call(versioning).await.map_err(|error| match error.code() {
@@ -177,6 +176,15 @@ pub(super) async fn ask_destination(
     if versioning.xml().text_of("Status") != "Enabled" {
         return Err(OpError::Request(format!(
             "Destination bucket must have versioning enabled: it is not enabled on bucket {bucket} at site {site}"
+        )));
+    }
+    let lock = StoreRequest::bucket(Method::GET, bucket).query("object-lock", "");
+    if source.lock.is_some()
+        && let Err(error) = store.call(lock).await
+        && error.code() == "AccessDenied"
+    {
+        return Err(OpError::Request(format!(
+            "Retention and legal holds would not be replicated: allow the key of site {site} s3:GetBucketObjectLockConfiguration, s3:PutObjectRetention and s3:PutObjectLegalHold on bucket {bucket}"
         )));
     }
     let told = replication_there(&store, bucket).await;

@@ -25,7 +25,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use minikv_base::env::task::{Outputs, read_ahead};
 use minikv_cluster::kv::{KeyChange, KvError, Revision};
-use minikv_model::object::checksum::{Algorithm, BodyChecksum, Checksum, ChecksumKind};
+use minikv_model::object::checksum::{Algorithm, Checksum, ChecksumKind, RunningChecksum};
 use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::replica::is_tagged_replica;
 use minikv_model::object::replication::{BucketReplicationRule, rule_for};
@@ -182,12 +182,8 @@ impl ReplicationLink {
         attempt: &mut Attempt,
     ) -> Result<bool, ReplicateError> {
         let (asked, reader) = (self.get(source), self.reader());
-        let (access, known) = permit(&self.ctx, &reader, &asked)
-            .await
-            .map_err(OpError::from)?;
-        let FoundObject { version, head, .. } = find(&self.ctx, &access, &asked, known)
-            .await
-            .map_err(OpError::from)?;
+        let (access, known) = permit(&self.ctx, &reader, &asked).await?;
+        let FoundObject { version, head, .. } = find(&self.ctx, &access, &asked, known).await?;
         // The null version has since been replaced.
         let is_other = head.revision != source.revision;
         if is_other || head.is_replica {
@@ -354,7 +350,7 @@ impl ReplicationLink {
         algorithm: Algorithm,
         key: &str,
     ) -> Result<Vec<u8>, ReplicateError> {
-        let mut running = BodyChecksum::new(algorithm);
+        let mut running = RunningChecksum::new(algorithm);
         match content {
             ContentBytes::Bytes(bytes) => running.update(&bytes),
             ContentBytes::Stream {

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::rules::{ask_destination, check_unused, site_error};
+use super::rules::{ask_destination, claim, site_error};
 use crate::ops::authorize::{self, AuthorizedBucket};
 use crate::ops::bucket_settings::{change_settings, settings_of};
 use crate::ops::{OpContext, OpError, put_bucket_versioning};
@@ -117,8 +117,8 @@ pub async fn add_replication(
     let kv = bucket.store().kv();
     let failed = |error| OpError::kv(error, &bucket.name, "");
     let own = format!("{}/{}", kv.store_id().await.map_err(failed)?, bucket.name);
-    rule.store = ask_destination(ctx, to, bucket.tenant, &own).await?;
-    check_unused(ctx, &bucket, to).await?;
+    rule.store = ask_destination(ctx, to, &bucket, &own).await?;
+    claim(ctx, &bucket, to).await?;
     if bucket.versioning != Versioning::Enabled {
         put_bucket_versioning(ctx, caller, &request.bucket, Versioning::Enabled).await?;
         done.enabled_versioning = true;

@@ -49,24 +49,6 @@ pub struct LinkLine {
     pub resync: Option<Resync>,
 }
 
-/// Sorted by bucket and destination.
-pub async fn links(ctx: &OpContext) -> Result<Vec<LinkLine>, ChangeError> {
-    let (mut all, mut next) = (Vec::new(), Some(Default::default()));
-    while let Some(from) = next {
-        let page = link_page(
-            ctx,
-            &ListWindow {
-                from,
-                ..ListWindow::FIRST
-            },
-        )
-        .await?;
-        all.extend(page.items);
-        next = page.next;
-    }
-    Ok(all)
-}
-
 /// A page of `links`.
 pub async fn link_page(
     ctx: &OpContext,

@@ -57,15 +57,15 @@ pub struct Attempt {
 }
 
 impl Attempt {
-    pub fn is_retry(&self) -> bool {
+    pub(crate) fn is_retry(&self) -> bool {
         self.before.is_some()
     }
 
-    pub fn is_of_resync(&self) -> bool {
+    pub(crate) fn is_of_resync(&self) -> bool {
         !matches!(self.id.1, Step::Change(..))
     }
 
-    pub fn is_early(&self) -> bool {
+    pub(crate) fn is_early(&self) -> bool {
         self.timing == Timing::Early
     }
 }
@@ -110,7 +110,7 @@ impl Tries {
             })
     }
 
-    pub fn succeed(&mut self, attempt: &Attempt) {
+    pub(crate) fn succeed(&mut self, attempt: &Attempt) {
         self.failing.remove(&attempt.id);
         let has_recovered = attempt.before.is_some_and(|before| before.count > 0);
         for ((key, _), failures) in &mut self.failing {
@@ -174,20 +174,20 @@ impl Tries {
     }
 
     /// Forgets the steps of a resync, for one key or for all.
-    pub fn forget_resync(&mut self, key: Option<&str>) {
+    pub(crate) fn forget_resync(&mut self, key: Option<&str>) {
         let key = key.map(|key| xxh3_64(key.as_bytes()));
         self.failing.retain(|(of, step), _| {
             matches!(step, Step::Change(..)) || key.is_some_and(|key| key != *of)
         });
     }
 
-    pub fn forget_changes(&mut self) {
+    pub(crate) fn forget_changes(&mut self) {
         self.failing
             .retain(|(_, step), _| !matches!(step, Step::Change(..)));
     }
 
     /// Allows new attempts of a step if it was abandoned.
-    pub fn revive(&mut self, key: &str, step: Step) {
+    pub(crate) fn revive(&mut self, key: &str, step: Step) {
         if self.begin(key, step, Timing::InOrder).is_none() {
             self.forget(key, step);
         }

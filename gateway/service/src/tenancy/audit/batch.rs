@@ -12,6 +12,7 @@ use std::io::{BufRead, BufReader, BufWriter, Read};
 
 use bytes::Bytes;
 use minikv_model::object::etag::hex;
+use minikv_model::object::json;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -95,7 +96,7 @@ impl Packed {
             previous: after.hash.clone(),
             records: self.records,
         };
-        let mut object = serde_json::to_vec(&head).unwrap_or_default();
+        let mut object = json::encode(&head).into_bytes();
         object.push(b'\n');
         object.extend_from_slice(&self.bytes);
         let link = ChainLink {

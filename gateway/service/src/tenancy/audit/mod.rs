@@ -30,7 +30,6 @@ mod tests;
 pub mod verify;
 mod writer;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -86,16 +85,6 @@ struct Inner {
 impl Audit {
     /// `data_dir` holds the records that are not in the store yet. A gateway has no data directory.
     pub fn start(
-        store: GatewayStore,
-        node: u64,
-        data_dir: Option<&Path>,
-        keep: AuditRetention,
-    ) -> Audit {
-        Audit::start_in(store, node, data_dir.map(DiskPath::from).as_ref(), keep)
-    }
-
-    /// Like `start`, but with the data directory on any disk.
-    pub fn start_in(
         store: GatewayStore,
         node: u64,
         data_dir: Option<&DiskPath>,
@@ -183,7 +172,7 @@ impl Audit {
 }
 
 /// The bucket of the trail, created on first use.
-pub async fn own_bucket(kv: &Kv) -> Result<Bucket, KvError> {
+pub(crate) async fn own_bucket(kv: &Kv) -> Result<Bucket, KvError> {
     if let Some(bucket) = kv.bucket(BUCKET).await? {
         return Ok(bucket);
     }

@@ -116,7 +116,7 @@ impl<'a> Backwards<'a> {
     }
 
     /// Whether every object at or after this time has been returned.
-    pub fn has_given(&self, at_ms: u64) -> bool {
+    pub(crate) fn has_given(&self, at_ms: u64) -> bool {
         self.to_ms <= at_ms
     }
 

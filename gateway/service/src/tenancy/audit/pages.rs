@@ -193,7 +193,6 @@ impl Audit {
     }
 
     /// Like `search`, in a tenth of the memory.
-    #[doc(hidden)]
     pub fn search_page<'a>(
         &'a self,
         search: &'a Search,

@@ -12,6 +12,7 @@ use minikv_base::ids::TenantId;
 use minikv_model::auth::access_key::beginning;
 use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
 use minikv_model::object::dates;
+use minikv_model::object::json;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -100,7 +101,7 @@ impl From<UserIdentity<'_>> for Identity {
     fn from(identity: UserIdentity<'_>) -> Identity {
         Identity {
             is_unknown: identity.kind == "Unknown",
-            json: serde_json::to_string(&identity).unwrap_or_default().into(),
+            json: json::encode(&identity).into(),
         }
     }
 }
@@ -400,7 +401,6 @@ impl Lines {
     }
 
     /// Like `add` for each key, with that key in the record.
-    #[doc(hidden)]
     pub fn add_for_keys(&mut self, record: &Record<'_>, keys: &[&str]) {
         // Errors may be subject to `MAX_UNKNOWN`, and empty fields are omitted.
         if keys.len() < 2
@@ -437,7 +437,7 @@ impl Lines {
     }
 
     /// Adds a record that reports missing records.
-    pub fn add_missing(&mut self, now_ms: u64, what: &'static str, count: u64) {
+    pub(crate) fn add_missing(&mut self, now_ms: u64, what: &'static str, count: u64) {
         if count == 0 {
             return;
         }
@@ -462,7 +462,7 @@ impl Lines {
     }
 
     /// The number of denied requests from unknown callers that were omitted since the last call.
-    pub fn take_left_out(&mut self) -> u64 {
+    pub(crate) fn take_left_out(&mut self) -> u64 {
         std::mem::take(&mut self.left_out)
     }
 

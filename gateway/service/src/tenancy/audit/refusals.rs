@@ -40,18 +40,18 @@ impl Refusals {
     }
 
     /// The bytes that a batch which begins `now` may use.
-    pub fn allowance(&mut self, now: Duration) -> usize {
+    pub(crate) fn allowance(&mut self, now: Duration) -> usize {
         let earned = now.saturating_sub(self.now).as_secs_f64() * self.bytes_per_second;
         (self.available, self.now) = (self.burst.min(self.available + earned), now);
         self.available.max(0.0) as usize
     }
 
-    pub fn has_unreported(&self) -> bool {
+    pub(crate) fn has_unreported(&self) -> bool {
         self.unreported > 0
     }
 
     /// Returns how many omitted requests this batch must report.
-    pub fn end_batch(&mut self, lines: &mut Lines, is_last: bool) -> u64 {
+    pub(crate) fn end_batch(&mut self, lines: &mut Lines, is_last: bool) -> u64 {
         self.available -= lines.unknown_bytes() as f64;
         self.unreported += lines.take_left_out();
         if self.unreported == 0 || (self.now < self.next_report && !is_last) {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_base::jobs::{JobProgress, Schedule};
+use minikv_model::object::json;
 use parking_lot::Mutex;
 
 use super::Audit;
@@ -158,7 +159,7 @@ async fn move_begin(
     if is.sequence >= to.sequence {
         return Ok(());
     }
-    let text = Bytes::from(serde_json::to_vec(to).unwrap_or_default());
+    let text = Bytes::from(json::encode(to));
     let unchanged = match etag {
         Some(etag) => Conditions {
             if_match: Some(vec![etag]),

@@ -168,7 +168,7 @@ fn is_owned_by(record: &Value, (tenant, accounts): (&str, &[String])) -> bool {
 
 impl RecordFilter<'_> {
     /// Texts that the line of every shown record contains. Most other lines need not be parsed.
-    pub fn required_texts(&self) -> Vec<&str> {
+    pub(crate) fn required_texts(&self) -> Vec<&str> {
         let Search {
             bucket,
             key,

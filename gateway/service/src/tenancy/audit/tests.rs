@@ -44,7 +44,7 @@ impl World {
             bytes: 1 << 30,
         };
         let store = GatewayStore::local(self.node.kv());
-        let audit = Audit::start(store, self.node.id(), Some(self.dir.path()), keep);
+        let audit = Audit::start(store, self.node.id(), Some(&self.dir.path().into()), keep);
         let now = audit.now_ms();
         audit.note(move |lines| lines.add_missing(now, what, 1));
         audit.stop(Duration::from_secs(60)).await;

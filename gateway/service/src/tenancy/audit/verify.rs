@@ -52,18 +52,17 @@ pub struct Verified {
 
 impl Verified {
     /// Adds the findings of the following page.
-    #[doc(hidden)]
     pub fn add_page(&mut self, page: Verified) {
         self.records += page.records;
         self.objects += page.objects;
         self.more_problems += page.more_problems;
         self.since = self.since.take().or(page.since);
         for problem in page.problems {
-            self.tell(problem);
+            self.note_problem(problem);
         }
     }
 
-    fn tell(&mut self, problem: String) {
+    fn note_problem(&mut self, problem: String) {
         match self.problems.len() < MAX_TOLD {
             true => self.problems.push(problem),
             false => self.more_problems += 1,
@@ -122,7 +121,6 @@ impl Audit {
     }
 
     /// Also returns where the next page starts.
-    #[doc(hidden)]
     pub fn verify_page(
         &self,
         window: ListWindow,
@@ -171,7 +169,7 @@ impl Audit {
                         };
                         chains.insert(name.node, chain);
                         if let Some(problem) = found {
-                            all.tell(format!("node {:x}, {when}: {problem}", name.node));
+                            all.note_problem(format!("node {:x}, {when}: {problem}", name.node));
                         }
                         all.objects += 1;
                         all.since.get_or_insert(when);

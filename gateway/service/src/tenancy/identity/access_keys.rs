@@ -5,7 +5,7 @@
 //! which is the key with the user's name, cannot be changed with its other keys.
 
 use minikv_base::env::random;
-use minikv_cluster::kv::{GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, KvError};
+use minikv_cluster::kv::{IdentityChange, IdentityView, KvError};
 use minikv_config::users::is_access_key;
 use minikv_model::auth::external_name;
 use minikv_model::auth::policy::Dialect;
@@ -113,18 +113,17 @@ impl Identities {
                     .text()
                     .to_owned(),
             );
-            self.require_version_for(text.as_bytes(), new.policy_dialect)
-                .await?;
         }
         let ends = by.who.grants_until_ms();
         let expires_ms = match (new.expires_ms, ends) {
             (Some(wanted), Some(ends)) => Some(wanted.min(ends)),
             (wanted, ends) => wanted.or(ends),
         };
-        self.check_labels(new.name, new.description).await?;
-        if who.name == rows::ROOT_USER {
-            self.kv.require_version(GROUPS_AND_PROVIDERS).await?;
-        }
+        check_key_labels(
+            new.name.unwrap_or_default(),
+            new.description.unwrap_or_default(),
+        )
+        .map_err(ChangeError::Invalid)?;
         let sealed = self.seal(&access_key, &secret_key)?;
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let is_self_service = new.scope == KeyScope::SelfService;
@@ -284,23 +283,16 @@ impl Identities {
         access_key: &str,
         new: KeyChange<'_>,
     ) -> Result<(), ChangeError> {
-        self.check_labels(new.name, new.description).await?;
+        check_key_labels(
+            new.name.unwrap_or_default(),
+            new.description.unwrap_or_default(),
+        )
+        .map_err(ChangeError::Invalid)?;
         check_expiry(new.expires_ms, self.kv.now_ms())?;
         let sealed = match new.secret_key {
             Some(secret) => Some(self.seal(access_key, &long_enough(secret)?)?),
             None => None,
         };
-        if let Some(text) = new.policy {
-            let old = self
-                .kv
-                .identities(|view| rows::key_of(view, access_key))
-                .await?;
-            self.require_version_for(
-                text.as_bytes(),
-                new.policy_dialect.or(old.map(|key| key.policy_dialect)),
-            )
-            .await?;
-        }
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let mut key = settled!(changeable_key(view, by, new.scope, access_key)?);
             settled!(may_know_secret(by, &key));
@@ -340,19 +332,6 @@ impl Identities {
         changed.map_err(|error| self.explain_missing(by, access_key, error))
     }
 
-    async fn check_labels(
-        &self,
-        name: Option<&str>,
-        description: Option<&str>,
-    ) -> Result<(), ChangeError> {
-        let (name, description) = (name.unwrap_or_default(), description.unwrap_or_default());
-        check_key_labels(name, description).map_err(ChangeError::Invalid)?;
-        if !name.is_empty() || !description.is_empty() {
-            self.kv.require_version(GROUPS_AND_PROVIDERS).await?;
-        }
-        Ok(())
-    }
-
     pub(crate) fn seal(
         &self,
         access_key: &str,
@@ -372,7 +351,7 @@ fn check_expiry(expires_ms: Option<u64>, now_ms: u64) -> Result<(), ChangeError>
     Ok(())
 }
 
-pub fn check_key_labels(name: &str, description: &str) -> Result<(), String> {
+pub(crate) fn check_key_labels(name: &str, description: &str) -> Result<(), String> {
     for (what, text, limit) in [("name", name, 64), ("description", description, 256)] {
         if text.chars().count() > limit {
             return Err(format!(

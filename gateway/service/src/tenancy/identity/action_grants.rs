@@ -43,7 +43,7 @@ impl ActionTarget<'_> {
     }
 
     /// The pattern for `s3:prefix`, if the listing covers only a part of the bucket.
-    pub fn prefix_pattern(&self) -> Option<String> {
+    pub(crate) fn prefix_pattern(&self) -> Option<String> {
         let prefix = self.prefix.filter(|prefix| !prefix.is_empty())?;
         Some(format!("{}*", escaped(prefix)))
     }

@@ -11,10 +11,7 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{
-    ClusterVersion, EngineError, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, KvError,
-    POLICY_DIALECTS, Tenant,
-};
+use minikv_cluster::kv::{EngineError, IdentityChange, IdentityView, KvError, Tenant};
 use minikv_config::users::is_word;
 use minikv_model::auth::external_name::{self, MAX_NAME_BYTES};
 use minikv_model::auth::policy::{Dialect, Policy};
@@ -374,14 +371,6 @@ pub(crate) fn parse_new(text: &[u8], dialect: Dialect) -> Result<Policy, ChangeE
         .check_denials()
         .map_err(|error| ChangeError::Invalid(error.to_string()))?;
     Ok(policy)
-}
-
-/// The cluster version from which every node interprets this policy the same way.
-pub(crate) fn version_for(policy: &Policy) -> Option<ClusterVersion> {
-    if policy.uses_claims() && policy.dialect() == Dialect::Aws {
-        return Some(GROUPS_AND_PROVIDERS);
-    }
-    policy.uses_minio_features().then_some(POLICY_DIALECTS)
 }
 
 // ---- errors ----

@@ -8,7 +8,7 @@
 //! * a caller can change a group only if it could make the same change to each member.
 
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, Tenant};
+use minikv_cluster::kv::{IdentityChange, IdentityView, Tenant};
 use minikv_model::auth::external_name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -96,7 +96,6 @@ impl Identities {
         which: GroupRef<'_>,
         policies: &[String],
     ) -> Result<(), ChangeError> {
-        self.kv.require_version(GROUPS_AND_PROVIDERS).await?;
         let group = rows::Group {
             enabled: true,
             policies: without_duplicates(policies),
@@ -172,7 +171,7 @@ impl Identities {
     }
 
     /// Attaches a policy to a group, or detaches it.
-    pub async fn attach_group_policy(
+    pub(crate) async fn attach_group_policy(
         &self,
         by: Rights<'_>,
         which: GroupRef<'_>,

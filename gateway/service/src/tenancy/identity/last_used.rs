@@ -21,6 +21,7 @@ use minikv_base::jobs::{JobProgress, Schedule};
 use minikv_model::auth::access_key::KeyStore;
 use minikv_model::object::dates;
 use minikv_model::object::etag::hex;
+use minikv_model::object::json;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
@@ -124,7 +125,7 @@ impl LastUsed {
                 Some(etag) => unchanged.if_match = Some(vec![etag]),
                 None => unchanged.if_none_match = Some(vec!["*".to_owned()]),
             }
-            let text = Bytes::from(serde_json::to_vec(&days).unwrap_or_default());
+            let text = Bytes::from(json::encode(&days));
             let (key, hash) = (Bytes::from_static(OBJECT), hex(&Sha256::digest(&text)));
             let put = objects::put(&self.store, &bucket, key, text, &hash, unchanged);
             match put.await {
@@ -148,7 +149,6 @@ impl LastUsed {
     }
 
     /// Sets `last_used` of these keys.
-    #[doc(hidden)]
     pub async fn annotate(&self, keys: &mut [KeyLine]) {
         let stored = self.refresh().await;
         let seen = self.seen.lock();

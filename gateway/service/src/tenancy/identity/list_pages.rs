@@ -102,7 +102,6 @@ fn member_bytes(name: &str) -> usize {
     size_of::<String>() + name.len()
 }
 
-#[doc(hidden)]
 impl Identities {
     pub async fn tenant_page(&self, query: ListQuery<'_>) -> LinePage<ListedTenant> {
         let own = (!query.by.all_tenants).then_some(query.by.who.tenant);

@@ -133,7 +133,6 @@ fn is_orphan(view: &IdentityView<'_>, marker: &[u8]) -> Result<bool, EngineError
 
 impl Identities {
     /// Attaches or detaches a policy, and updates its marker.
-    #[doc(hidden)]
     pub async fn change_attachment(
         &self,
         by: Rights<'_>,

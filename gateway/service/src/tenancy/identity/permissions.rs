@@ -37,7 +37,7 @@ pub(super) enum PolicySource {
 }
 
 impl PolicySource {
-    pub fn is_disabled(&self) -> bool {
+    pub(crate) fn is_disabled(&self) -> bool {
         matches!(self, PolicySource::Group { enabled: false, .. })
     }
 }

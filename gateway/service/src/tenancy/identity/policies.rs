@@ -10,7 +10,7 @@ use minikv_model::auth::principal::DEFAULT_TENANT;
 
 use super::change::{
     ChangeError, Planned, UserRef, bad_name, covers, covers_stored, dialect_for, managed_user,
-    may_pass_on, no_policy, parse, parse_new, scope, version_for,
+    may_pass_on, no_policy, parse_new, scope,
 };
 use super::rights::Rights;
 use super::rows::{self, ALL_TENANTS};
@@ -30,21 +30,6 @@ impl Identities {
         })
     }
 
-    /// An invalid policy passes here, and is rejected later.
-    pub(super) async fn require_version_for(
-        &self,
-        text: &[u8],
-        requested: Option<Dialect>,
-    ) -> Result<(), KvError> {
-        let Ok(policy) = parse(text, requested.unwrap_or_default()) else {
-            return Ok(());
-        };
-        if let Some(version) = version_for(&policy) {
-            self.kv.require_version(version).await?;
-        }
-        Ok(())
-    }
-
     /// Creates or replaces a policy. By default, a new policy belongs to the caller's tenant and
     /// uses the AWS dialect.
     pub async fn put_policy(
@@ -61,11 +46,6 @@ impl Identities {
         if builtin::find(name).is_some() {
             return Err(built_in(name));
         }
-        let old = self
-            .list(|view| rows::policy(view, settled!(scope(view, by, of, name)?), name).map(Ok))
-            .await?;
-        self.require_version_for(text, dialect.or(old.map(|row| row.dialect)))
-            .await?;
         let changed_ms = self.kv.now_ms();
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let of = settled!(scope(view, by, of, name)?);
@@ -155,7 +135,7 @@ impl Identities {
     }
 
     /// Attaches a policy to a user, or detaches it.
-    pub async fn attach_policy(
+    pub(crate) async fn attach_policy(
         &self,
         by: Rights<'_>,
         who: UserRef<'_>,

@@ -9,9 +9,7 @@
 
 use bytes::Bytes;
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{
-    EngineError, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, KvError,
-};
+use minikv_cluster::kv::{EngineError, IdentityChange, IdentityView, KvError};
 use minikv_config::provider::ProviderDefinition;
 use minikv_model::auth::principal::Principal;
 use secrecy::{ExposeSecret, SecretString};
@@ -42,7 +40,7 @@ fn secret_holder(name: &str, url: &str) -> String {
     format!("identity provider {name} {url}")
 }
 
-pub fn no_provider(name: &str) -> ChangeError {
+pub(crate) fn no_provider(name: &str) -> ChangeError {
     ChangeError::NotFound(format!(
         "there is no identity provider {name}; list providers with minikv idp ls"
     ))
@@ -102,7 +100,6 @@ impl Identities {
         new: &ProviderDefinition,
         from_environment: bool,
     ) -> Result<(), ChangeError> {
-        self.kv.require_version(GROUPS_AND_PROVIDERS).await?;
         let (name, root) = (&new.name, Principal::root(""));
         let by = Rights {
             who: &root,

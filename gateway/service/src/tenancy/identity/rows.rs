@@ -21,8 +21,8 @@ use bytes::Bytes;
 use minikv_base::env::random;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{
-    ClusterVersion, DirectoryIndex, DirectoryPage, EXTERNAL_USER_ROWS, EngineError,
-    GROUPS_AND_PROVIDERS, IdentityView, IndexTerm, ListWindow, SESSION_ROWS,
+    DirectoryIndex, DirectoryPage, EXTERNAL_USER_ROWS, EngineError, IdentityView, IndexTerm,
+    ListWindow, SESSION_ROWS,
 };
 use minikv_config::provider::ProviderSettings;
 use minikv_model::auth::external_name;
@@ -38,11 +38,11 @@ use super::minio_attachments::follow;
 use super::sealed::Sealed;
 
 /// The tenant ID that owns the policies that apply to all tenants. No real tenant has this ID.
-pub const ALL_TENANTS: TenantId = TenantId(0);
+pub(crate) const ALL_TENANTS: TenantId = TenantId(0);
 /// The user name of root's additional access keys. No other user can have it.
 pub const ROOT_USER: &str = "(root)";
 /// The start of a sign-in session's access key. No other access key contains a tilde.
-pub const SESSION_PREFIX: &str = "sso~";
+pub(crate) const SESSION_PREFIX: &str = "sso~";
 /// Access keys, sign-in sessions and identity providers.
 pub(crate) const KINDS_WITH_SECRETS: [u8; 3] = [b'k', SESSION_ROWS, b'i'];
 
@@ -84,9 +84,9 @@ impl User {
     }
 
     /// A new user that does not come from a sign-in.
-    pub(crate) fn created_by_admin(name: &str, version: ClusterVersion, created_ms: u64) -> User {
+    pub(crate) fn created_by_admin(name: &str, created_ms: u64) -> User {
         User {
-            self_service_keys: version >= GROUPS_AND_PROVIDERS,
+            self_service_keys: true,
             external: external_name::provider_of(name).map(|_| External::default()),
             ..User::new(created_ms)
         }
@@ -241,7 +241,7 @@ pub(super) fn key(kind: u8, tenant: TenantId, name: &str) -> Bytes {
         .into()
 }
 
-pub fn user_key(tenant: TenantId, name: &str) -> Bytes {
+pub(crate) fn user_key(tenant: TenantId, name: &str) -> Bytes {
     key(
         external_name::provider_of(name).map_or(b'u', |_| EXTERNAL_USER_ROWS),
         tenant,
@@ -249,15 +249,15 @@ pub fn user_key(tenant: TenantId, name: &str) -> Bytes {
     )
 }
 
-pub fn group_key(tenant: TenantId, name: &str) -> Bytes {
+pub(crate) fn group_key(tenant: TenantId, name: &str) -> Bytes {
     key(b'g', tenant, name)
 }
 
-pub fn provider_key(name: &str) -> Bytes {
+pub(crate) fn provider_key(name: &str) -> Bytes {
     [b"i", name.as_bytes()].concat().into()
 }
 
-pub fn is_session(access_key: &str) -> bool {
+pub(crate) fn is_session(access_key: &str) -> bool {
     access_key.starts_with(SESSION_PREFIX)
 }
 
@@ -323,7 +323,7 @@ pub fn key_of(view: &IdentityView<'_>, id: &str) -> Result<Option<Key>, EngineEr
 }
 
 /// The user that a key belongs to. `None` if it was deleted.
-pub fn owner_of(view: &IdentityView<'_>, key: &Key) -> Result<Option<User>, EngineError> {
+pub(crate) fn owner_of(view: &IdentityView<'_>, key: &Key) -> Result<Option<User>, EngineError> {
     let owner = if key.user == ROOT_USER {
         Some(User::root())
     } else {
@@ -517,10 +517,6 @@ pub(crate) fn key_page(
 ) -> Result<DirectoryPage<(String, Key)>, EngineError> {
     view.kind_page(b'k', window)?
         .and_then(|found| decode_named(found, "access key"))
-}
-
-pub fn sessions(view: &IdentityView<'_>) -> Result<Vec<(String, Key)>, EngineError> {
-    decode_named(view.all(&[SESSION_ROWS])?, "session")
 }
 
 /// The start of the IDs of a user's sessions.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use minikv_base::env::clock;
-use minikv_cluster::kv::{GROUPS_AND_PROVIDERS, IdentityChange, KvError};
+use minikv_cluster::kv::{IdentityChange, KvError};
 use minikv_model::auth::access_key::AccessKey;
 use minikv_model::auth::authenticate::AuthError;
 use minikv_model::auth::policy::Policy;
@@ -117,7 +117,6 @@ impl Identities {
     /// The record is a sign-in session without an owner. Gateways can write it, it grants nothing, no
     /// list shows it, and it is removed when the token expires.
     pub async fn sign_out(&self, who: &Principal, token: &str) -> Result<(), ChangeError> {
-        self.kv.require_version(GROUPS_AND_PROVIDERS).await?;
         let (id, now_ms) = (sign_out_id(who, token), self.kv.now_ms());
         let (no_owner, secret) = (rows::User::new(now_ms), self.seal(&id, &draw_secret())?);
         let row = rows::encode(&rows::Key {

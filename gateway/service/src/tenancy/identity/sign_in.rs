@@ -29,7 +29,7 @@ use sha2::{Digest, Sha256};
 
 use super::access_keys::{CreatedKey, draw_secret};
 use super::change::{ChangeError, Delegation, Planned};
-use super::list::{ListQuery, Listed};
+use super::list::Listed;
 use super::list_pages::key_rows;
 use super::permissions::StoredUser;
 use super::providers::StoredProvider;
@@ -314,19 +314,6 @@ impl Identities {
             put_if_changed(StoredUser { tenant, name, row }, Some(&old))
         })
         .await
-    }
-
-    /// The sessions that have not ended, oldest first.
-    pub async fn sign_in_sessions(
-        &self,
-        by: Rights<'_>,
-        of: Option<&str>,
-        user: Option<&str>,
-    ) -> Result<Vec<SessionLine>, ChangeError> {
-        Ok(self
-            .session_page(ListQuery::whole(by, of), user)
-            .await?
-            .items)
     }
 
     /// Ends a session, and the temporary credentials that were derived from it.

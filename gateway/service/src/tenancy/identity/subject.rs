@@ -40,7 +40,6 @@ struct Read {
 
 impl Identities {
     /// The caller itself. Its tenant is named, because root may be the one who follows the advice.
-    #[doc(hidden)]
     pub async fn own_subject(&self, who: &Arc<Principal>) -> Result<ExplainSubject, ChangeError> {
         let tenant = self.tenant_name(who.tenant).await?.unwrap_or_default();
         Ok(ExplainSubject {

@@ -17,8 +17,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{
-    EngineError, IdentityChange, IdentityView, KvError, ListWindow, SUSPENSION_ROWS, SUSPENSIONS,
-    Tenant,
+    EngineError, IdentityChange, IdentityView, KvError, ListWindow, SUSPENSION_ROWS, Tenant,
 };
 use minikv_config::users::DEMO_TENANT;
 use minikv_model::auth::principal::{DEFAULT_TENANT, Principal};
@@ -127,7 +126,6 @@ pub(super) fn customer(view: &IdentityView<'_>, by: Rights<'_>, name: &str) -> L
     Ok(Ok(found))
 }
 
-#[doc(hidden)]
 impl Identities {
     /// Whether no tenant is suspended at an identity revision that the request has read, or at a
     /// later one. False if that is not known yet.
@@ -200,10 +198,6 @@ impl Identities {
         name: &str,
         read_only: bool,
     ) -> Result<Suspension, ChangeError> {
-        // A mistyped name must not raise the cluster version.
-        let look = |view: &IdentityView<'_>| customer(view, by, name);
-        self.kv.identities(look).await??;
-        self.kv.require_version(SUSPENSIONS).await?;
         let now_ms = self.kv.now_ms();
         self.change(&|view| {
             let id = settled!(customer(view, by, name)?).id;

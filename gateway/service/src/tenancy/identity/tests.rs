@@ -310,7 +310,7 @@ async fn every_node_knows_on_which_day_a_key_was_last_used() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn existing_store_keeps_the_aws_dialect_after_an_upgrade() {
-    use minikv_cluster::kv::{ClusterVersion, POLICY_DIALECTS};
+    use minikv_node::ClusterVersion;
 
     for (created_with, expected) in [
         (Some(ClusterVersion(6)), Dialect::Aws),
@@ -331,7 +331,10 @@ async fn existing_store_keeps_the_aws_dialect_after_an_upgrade() {
         let text = br#"{"Statement":{"Effect":"Allow","Action":"kms:*"}}"#;
         let put = identities.put_policy(by, None, "p", text, Some(Dialect::Minio));
         put.await.unwrap();
-        assert!(node.kv().cluster_version() >= POLICY_DIALECTS);
+        assert_eq!(
+            node.upgrade_cluster().await.unwrap(),
+            ClusterVersion::NEWEST
+        );
         assert_eq!(identities.dialect_of_minio_api().await.unwrap(), expected);
         node.shutdown(Duration::from_secs(5)).await;
     }

@@ -7,9 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{
-    DirectoryPage, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, ListWindow,
-};
+use minikv_cluster::kv::{DirectoryPage, IdentityChange, IdentityView, ListWindow};
 use minikv_config::users::{DEMO_TENANT, is_word};
 use minikv_model::auth::principal::DEFAULT_TENANT;
 
@@ -160,7 +158,7 @@ impl Identities {
         let name = new.name;
         let user = rows::User {
             policies: without_duplicates(new.policies),
-            ..rows::User::created_by_admin(name, self.kv.cluster_version(), self.kv.now_ms())
+            ..rows::User::created_by_admin(name, self.kv.now_ms())
         };
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let tenant = settled!(tenant(view, by, new.tenant)?);
@@ -250,9 +248,6 @@ impl Identities {
         who: UserRef<'_>,
         is_on: bool,
     ) -> Result<(), ChangeError> {
-        if is_on {
-            self.kv.require_version(GROUPS_AND_PROVIDERS).await?;
-        }
         self.change(&|view| {
             let (tenant, mut user) = settled!(managed_user(view, by, who)?);
             if is_on

@@ -24,6 +24,8 @@ use crate::tenancy::audit::{self, objects};
 pub(super) const TRAFFIC: &str = "usage/traffic/";
 pub(super) const STORAGE: &str = "usage/storage/";
 pub(super) const UNDATED: &str = "usage/undated";
+/// Followed by `DAY/ID`.
+const UNSAVED: &str = "usage/unsaved/";
 /// Followed by `ID/NAME`.
 const NAMES: &str = "usage/tenants/";
 
@@ -33,6 +35,10 @@ const MAX_READ_ATTEMPTS: usize = 10;
 
 pub(super) fn key_of(prefix: &str, day: Day) -> String {
     format!("{prefix}{}", format_day(day))
+}
+
+fn marker_key(day: Day, id: u64) -> String {
+    format!("{}/{id}", key_of(UNSAVED, day))
 }
 
 pub(super) fn encode(record: &impl Serialize) -> io::Result<Bytes> {
@@ -200,8 +206,28 @@ impl Ledger {
         deleted.map(drop)
     }
 
+    pub(crate) async fn put_marker(&self, day: Day, id: u64) -> Result<(), KvError> {
+        let object = Bytes::from_static(&[FORMAT]);
+        self.put(&marker_key(day, id), object, Conditions::default())
+            .await
+    }
+
+    pub async fn delete_marker(&self, day: Day, id: u64) -> Result<(), KvError> {
+        self.delete(marker_key(day, id)).await
+    }
+
+    /// The day and ID of each marker of unsaved counts, in order.
+    pub async fn markers(&self) -> Result<Vec<(Day, u64)>, KvError> {
+        let parse = |record: ListedRecord| {
+            let (day, id) = record.name.split_once('/')?;
+            Some((parse_day(day)?, id.parse().ok()?))
+        };
+        let listed = self.list(UNSAVED).await?;
+        Ok(listed.into_iter().filter_map(parse).collect())
+    }
+
     /// The name is in the key, so that one listing returns all names.
-    pub async fn put_name(&self, TenantId(id): TenantId, name: &str) -> Result<(), KvError> {
+    pub(crate) async fn put_name(&self, TenantId(id): TenantId, name: &str) -> Result<(), KvError> {
         let (key, object) = (format!("{NAMES}{id}/{name}"), Bytes::from_static(&[FORMAT]));
         self.put(&key, object, Conditions::default()).await
     }
@@ -219,7 +245,7 @@ impl Ledger {
         Ok(listed.into_iter().filter_map(parse).collect())
     }
 
-    pub async fn delete_name(&self, former: &FormerName) -> Result<(), KvError> {
+    pub(crate) async fn delete_name(&self, former: &FormerName) -> Result<(), KvError> {
         let key = format!("{NAMES}{}/{}", former.id, former.name);
         self.delete(key).await
     }

@@ -17,6 +17,7 @@ use minikv_model::auth::principal::PrincipalRole;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use super::calendar::{DAY_SECONDS, Day};
 use crate::store::{ContentBytes, TenantId};
@@ -82,19 +83,32 @@ pub(super) type Tally = BTreeMap<(u64, Day), TrafficCounts>;
 
 /// The counts of this process since the last collection.
 pub struct Meter {
-    shards: [Arc<Mutex<Tally>>; SHARDS],
+    shards: [Arc<Shard>; SHARDS],
+    /// Notified of each tenant's first count since the last collection.
+    pub(super) counted: Arc<Notify>,
+}
+
+struct Shard {
+    tally: Mutex<Tally>,
+    counted: Arc<Notify>,
 }
 
 /// Counts for the tenant that pays for one request.
 pub struct TenantMeter {
-    shard: Arc<Mutex<Tally>>,
+    shard: Arc<Shard>,
     key: (u64, Day),
 }
 
 impl Meter {
     pub(super) fn new() -> Meter {
+        let counted = Arc::new(Notify::new());
+        let shard = || Shard {
+            tally: Mutex::default(),
+            counted: counted.clone(),
+        };
         Meter {
-            shards: std::array::from_fn(|_| Arc::default()),
+            shards: std::array::from_fn(|_| Arc::new(shard())),
+            counted,
         }
     }
 
@@ -103,7 +117,11 @@ impl Meter {
         self.for_tenant(caller, caller.buckets().tenant()?)
     }
 
-    fn for_tenant(&self, caller: &Caller, TenantId(id): TenantId) -> Option<TenantMeter> {
+    pub(super) fn for_tenant(
+        &self,
+        caller: &Caller,
+        TenantId(id): TenantId,
+    ) -> Option<TenantMeter> {
         let is_root = caller.role == PrincipalRole::Root || caller.user_name() == ROOT_USER;
         (!is_root).then(|| TenantMeter {
             shard: self.shards[id as usize % SHARDS].clone(),
@@ -119,7 +137,7 @@ impl Meter {
     }
 
     /// Counts the keys of a request, each with the name of a bucket that the request has resolved.
-    pub fn count_keys<'a>(
+    pub(crate) fn count_keys<'a>(
         &self,
         caller: &Caller,
         keys: impl IntoIterator<Item = (&'a str, TrafficCounts)>,
@@ -157,11 +175,16 @@ impl Meter {
         ContentBytes::Stream { first, rest, len }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        let mut shards = self.shards.iter();
+        shards.all(|shard| shard.tally.lock().is_empty())
+    }
+
     /// Returns all counts, and restarts them at zero.
     pub(super) fn take(&self) -> Tally {
         let shards = self.shards.iter();
         shards
-            .flat_map(|shard| std::mem::take(&mut *shard.lock()))
+            .flat_map(|shard| std::mem::take(&mut *shard.tally.lock()))
             .collect()
     }
 }
@@ -170,7 +193,12 @@ impl TenantMeter {
     pub fn count(&self, counts: TrafficCounts) {
         // An entry would cause a write to the store.
         if counts != TrafficCounts::default() {
-            *self.shard.lock().entry(self.key).or_default() += counts;
+            let first = || {
+                self.shard.counted.notify_one();
+                TrafficCounts::default()
+            };
+            let mut tally = self.shard.tally.lock();
+            *tally.entry(self.key).or_insert_with(first) += counts;
         }
     }
 }

@@ -2,12 +2,14 @@
 //!
 //! ```text
 //!   a request         adds to its tenant's counts in memory (`meter`)
+//!   the first count   stores a marker, which stays until the process has no unsaved counts
 //!   every 30 s        the counts become a numbered batch (`outbox`), which is added to the day's record
 //!   after traffic     the leader of group 0 samples the tenants' sizes, and records them if one has changed
 //!   a report          sums the records of a month (`report`)
 //! ```
 //! Always true:
-//! * nothing is counted twice, and a killed process loses only its counts since the last round;
+//! * nothing is counted twice, and a killed process loses only its counts since the last round. Its
+//!   marker then keeps that month's report from being complete;
 //! * an idle store writes nothing;
 //! * only a trusted time dates or deletes a record.
 //!
@@ -23,7 +25,7 @@ mod report;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -45,6 +47,8 @@ use crate::store::{GatewayStore, KvError, TenantId};
 use crate::tenancy::tenant::is_system;
 
 const INTERVAL: Duration = Duration::from_secs(30);
+/// By this long after a day, a working server has stored that day's counts.
+const SETTLE_SECONDS: u64 = 2 * INTERVAL.as_secs();
 /// Root and lifecycle rules change sizes without any traffic, so they are also sampled regularly.
 const ROUNDS_PER_SAMPLE: u64 = 10;
 /// The shutdown timeouts for the last counts and for the last sample.
@@ -57,6 +61,8 @@ pub struct Metering {
     ledger: Ledger,
     /// Locked while batches are stored, so that they are stored in order.
     outbox: tokio::sync::Mutex<Outbox>,
+    /// The ID of this process's marker for each day, and whether it is known to be stored.
+    markers: tokio::sync::Mutex<BTreeMap<Day, (u64, bool)>>,
     /// The storage record that was read last, with its ETag. Reading it again could wake the drives.
     known_sizes: Mutex<(StorageRecord, Option<String>)>,
     /// The ETag of the day's traffic record in the previous round.
@@ -114,6 +120,7 @@ impl Metering {
             meter: Meter::new(),
             ledger: Ledger(store),
             outbox: tokio::sync::Mutex::new(outbox),
+            markers: tokio::sync::Mutex::default(),
             known_sizes: Mutex::default(),
             seen_traffic: Mutex::default(),
             may_have_undated: AtomicBool::new(true),
@@ -130,6 +137,12 @@ impl Metering {
     /// Stores the counts regularly, until the node stops.
     pub fn start(self: Arc<Metering>) {
         let jobs = self.ledger.kv().jobs().clone();
+        let metering = self.clone();
+        let schedule = Schedule::every(INTERVAL).woken_by(self.meter.counted.clone());
+        jobs.spawn("metering-marker", schedule, move || {
+            let metering = metering.clone();
+            async move { job_result(metering.update_markers(metering.now()).await) }
+        });
         let mut rounds = 0_u64;
         jobs.spawn("metering", Schedule::every(INTERVAL), move || {
             let is_due = rounds.is_multiple_of(ROUNDS_PER_SAMPLE);
@@ -138,29 +151,66 @@ impl Metering {
                 self.needs_sample.store(true, Ordering::Relaxed);
             }
             let metering = self.clone();
-            async move {
-                match metering.round().await {
-                    Ok(()) => Ok(JobProgress::Idle),
-                    // The counts wait in memory, and a full disk has its own alert.
-                    Err(error @ KvError::NoRoom(_)) => Err(JobError::transient(error)),
-                    Err(error) => Err(error.into()),
+            async move { job_result(metering.round().await) }
+        });
+    }
+
+    /// In seconds since 1970. Without a trusted time, this is the earliest that the time can be.
+    fn now(&self) -> u64 {
+        self.ledger.kv().clock().cautious_ms() / 1_000
+    }
+
+    /// Marks the days of which this process has unsaved counts, or may have before the next call.
+    fn update_markers(&self, now: u64) -> BoxFuture<'_, Result<(), KvError>> {
+        Box::pin(async move {
+            let mut markers = self.markers.lock().await;
+            let mut days = BTreeSet::new();
+            {
+                let outbox = self.outbox.lock().await;
+                let waiting = outbox.days();
+                if !waiting.is_empty() || !self.meter.is_empty() {
+                    days.extend([now, now + SETTLE_SECONDS].map(|time| time / DAY_SECONDS));
+                    days.extend(waiting.into_iter().flatten());
                 }
             }
-        });
+            for day in &days {
+                let marker = markers.entry(*day);
+                let (id, is_stored) = marker.or_insert_with(|| (random::u64(), false));
+                if !*is_stored {
+                    self.ledger.put_marker(*day, *id).await?;
+                    *is_stored = true;
+                }
+            }
+            // The meter may still have counts from before midnight.
+            let since = now.saturating_sub(INTERVAL.as_secs()) / DAY_SECONDS;
+            let is_needed = |day: &Day| days.contains(day) || (*day == since && !days.is_empty());
+            for (day, (id, _)) in markers.clone() {
+                if !is_needed(&day) {
+                    markers.insert(day, (id, false));
+                    self.ledger.delete_marker(day, id).await?;
+                    markers.remove(&day);
+                }
+            }
+            Ok(())
+        })
     }
 
     /// Stores the last counts and sizes, at shutdown.
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            let save = async {
+                self.save_traffic().await?;
+                self.update_markers(self.now()).await
+            };
             let (saved, sampled) = join(
-                clock::timeout(TRAFFIC_TIMEOUT, self.save_traffic()),
+                clock::timeout(TRAFFIC_TIMEOUT, save),
                 clock::timeout(SAMPLE_TIMEOUT, self.sample()),
             )
             .await;
             if !matches!(saved, Ok(Ok(()))) {
                 let error = saved.ok().and_then(Result::err);
                 let error = error.map_or("timed out".to_owned(), |error| error.to_string());
-                tracing::warn!(%error, "cannot store the last usage counts; they are lost");
+                tracing::warn!(%error, "cannot store the last usage counts; they may be lost");
             }
             if !matches!(sampled, Ok(Ok(()))) {
                 tracing::debug!("cannot record the tenants' sizes; the next sample does");
@@ -313,6 +363,11 @@ impl Metering {
         for day in storage.into_keys() {
             self.ledger.delete(key_of(STORAGE, day)).await?;
         }
+        for (day, id) in self.ledger.markers().await? {
+            if day < first_kept {
+                self.ledger.delete_marker(day, id).await?;
+            }
+        }
         for former in self.ledger.names().await? {
             // The tenant's last counts may have been stored later than its name.
             if former.recorded_ms / 1_000 / DAY_SECONDS + 31 < first_kept {
@@ -320,6 +375,15 @@ impl Metering {
             }
         }
         Ok(())
+    }
+}
+
+fn job_result(result: Result<(), KvError>) -> Result<JobProgress, JobError> {
+    match result {
+        Ok(()) => Ok(JobProgress::Idle),
+        // The counts wait in memory, and a full disk has its own alert.
+        Err(error @ KvError::NoRoom(_)) => Err(JobError::transient(error)),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -52,7 +52,7 @@ impl TrafficRecord {
     }
 
     /// Turns the counts into a batch for `day`, which any server can then add to that day.
-    pub fn begin_move(&mut self, day: Day, writer: u64) -> bool {
+    pub(crate) fn begin_move(&mut self, day: Day, writer: u64) -> bool {
         if self.moving.is_some() || self.tenants.is_empty() {
             return false;
         }
@@ -65,7 +65,7 @@ impl TrafficRecord {
         true
     }
 
-    pub fn end_move(&mut self, writer: u64) -> bool {
+    pub(crate) fn end_move(&mut self, writer: u64) -> bool {
         let moved = self.moving.take_if(|(_, batch)| batch.writer == writer);
         moved.is_some()
     }
@@ -98,7 +98,7 @@ impl StorageRecord {
     }
 
     /// The record with which any later day begins.
-    pub fn carried_over(mut self) -> StorageRecord {
+    pub(crate) fn carried_over(mut self) -> StorageRecord {
         self.second = 0;
         self.tenants.retain(|_, stored| {
             stored.byte_seconds = 0;
@@ -108,7 +108,7 @@ impl StorageRecord {
     }
 
     /// Sets the sizes of all tenants that store anything. Returns whether any has changed.
-    pub fn set_sizes(&mut self, second: u64, sizes: &BTreeMap<u64, u64>) -> bool {
+    pub(crate) fn set_sizes(&mut self, second: u64, sizes: &BTreeMap<u64, u64>) -> bool {
         let known = self.tenants.iter().map(|(id, stored)| (id, &stored.bytes));
         if known.filter(|(_, bytes)| **bytes > 0).eq(sizes) {
             return false;

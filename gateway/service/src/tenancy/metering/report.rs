@@ -3,7 +3,7 @@
 //! Always true: a report that may lack something is not `complete`, and says why unless the only
 //! reason is that the month has not ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use futures::future::BoxFuture;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::calendar::{DAY_SECONDS, Month, format_day};
 use super::ledger::{STORAGE, TRAFFIC, key_of};
 use super::records::{KEPT_MONTHS, StorageRecord, TrafficRecord};
-use super::{INTERVAL, Metering, TrafficCounts, trusted_seconds};
+use super::{Metering, SETTLE_SECONDS, TrafficCounts, trusted_seconds};
 use crate::store::{KvError, TenantId};
 use crate::tenancy::tenant::is_system;
 
@@ -109,8 +109,7 @@ impl Metering {
                 return Ok(None);
             }
             let warnings = self.refresh().await;
-            // Without a trusted time, this is the earliest that the time can be.
-            let now = self.ledger.kv().clock().cautious_ms() / 1_000;
+            let now = self.now();
             let month = month.unwrap_or(Month::containing(now / DAY_SECONDS));
             self.sum(month, now, selection, warnings).await.map(Some)
         })
@@ -224,8 +223,19 @@ impl Metering {
         for row in &mut report.tenants {
             row.gb_months /= BYTES_PER_GB * month_seconds as f64;
         }
-        let has_ended = now >= month.end() * DAY_SECONDS + 2 * INTERVAL.as_secs();
-        report.complete = has_ended && warnings.is_empty();
+        // The markers of later days may be those of running servers.
+        let settled = now.saturating_sub(SETTLE_SECONDS) / DAY_SECONDS;
+        let markers = self.ledger.markers().await?;
+        let unsaved = BTreeSet::from_iter(markers.into_iter().map(|(day, _)| day));
+        for day in unsaved.range(month.first_day..) {
+            if *day < month.end().min(settled) {
+                warnings.push(format!(
+                    "some traffic of {} may be missing: a server was killed, or could not store its counts",
+                    format_day(*day)
+                ));
+            }
+        }
+        report.complete = month.end() <= settled && warnings.is_empty();
         report.warnings = warnings;
         Ok(report)
     }

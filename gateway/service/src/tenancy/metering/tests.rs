@@ -7,6 +7,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use minikv_base::env::Env;
 use minikv_base::env::disk::{Disk, Open};
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::principal::Principal;
 use minikv_node::{Limits, Node, NodeOptions};
 use minikv_sim::{Latency, Poller, SimDisk};
 
@@ -362,4 +364,49 @@ async fn damaged_record_is_kept_and_named() {
     let report = world.report(month).await;
     assert!(!report.complete && report.warnings[0].contains(&key));
     assert_eq!(report.tenants[0].traffic, TrafficCounts::read(7));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn month_is_incomplete_while_a_server_has_not_stored_its_counts() {
+    let world = World::start().await;
+    let (month, next) = (world.month(3), world.month(2));
+    let last_day = month.end() - 1;
+    // Another process, which is killed unless it stops.
+    let other = Metering::new(world.metering.ledger.0.clone());
+    let counts = [((world.acme.0, last_day), TrafficCounts::read(7))];
+    let mut outbox = other.outbox.lock().await;
+    outbox.collect(counts.into(), Some(last_day));
+    drop(outbox);
+
+    other.update_markers(last_day * DAY_SECONDS).await.unwrap();
+    let report = world.report(month).await;
+    assert!(!report.complete, "{report:?}");
+    assert!(report.warnings[0].contains(&format_day(last_day)));
+    assert!(world.report(next).await.complete);
+
+    let before_midnight = month.end() * DAY_SECONDS - 10;
+    other.update_markers(before_midnight).await.unwrap();
+    assert!(!world.report(next).await.complete);
+
+    other.stop().await;
+    let report = world.report(month).await;
+    assert!(report.complete && world.report(next).await.complete);
+    assert_eq!(report.tenants[0].traffic.bytes_out, 7);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_count_is_marked_long_before_it_is_stored() {
+    let world = World::start().await;
+    let metering = Arc::new(Metering::new(world.metering.ledger.0.clone()));
+    metering.clone().start();
+    let caller = Caller::alone(Principal::tenant_admin("ann", world.acme));
+    let meter = metering.meter.for_tenant(&caller, world.acme).unwrap();
+    meter.count(TrafficCounts::read(1));
+    Poller::within_secs(INTERVAL.as_secs() / 2)
+        .until_async("there is a marker", || async {
+            !metering.ledger.markers().await.unwrap().is_empty()
+        })
+        .await;
+    metering.stop().await;
+    assert_eq!(metering.ledger.markers().await.unwrap(), []);
 }

@@ -66,7 +66,6 @@ fn parent_exists(nodes: &BTreeMap<PathBuf, Node>, path: &Path) -> io::Result<()>
 impl MemoryDisk {
     /// A disk whose files use up its free space, so that a node stops accepting data. The disk itself
     /// rejects no write.
-    #[doc(hidden)]
     pub fn with_capacity(bytes: u64) -> MemoryDisk {
         MemoryDisk {
             nodes: Arc::default(),

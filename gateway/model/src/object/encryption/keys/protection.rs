@@ -33,7 +33,6 @@ impl MasterKeyId {
     }
 }
 
-#[doc(hidden)]
 impl MasterKey {
     /// The key that encrypts stored secrets and signs sessions while a KMS protects this one.
     pub fn credentials_key(&self) -> MasterKey {

@@ -119,6 +119,11 @@ impl StoredRing {
         self.versions().find(|version| version.id() == id)
     }
 
+    /// Whether this is the ID of one of its master keys, or of their credentials keys.
+    pub fn has_key(&self, id: MasterKeyId) -> bool {
+        self.version(id).is_some() || self.version(id.counterpart()).is_some()
+    }
+
     pub fn has_plain_keys(&self) -> bool {
         self.versions().any(|version| version.protected().is_none())
     }

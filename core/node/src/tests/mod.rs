@@ -1,0 +1,35 @@
+//! Tests of whole nodes and clusters.
+
+pub(crate) mod backup_drives;
+pub(crate) mod balance;
+pub(crate) mod changes;
+pub(crate) mod cluster;
+pub(crate) mod copies;
+pub(crate) mod drives;
+pub(crate) mod full_disk;
+pub(crate) mod head_many;
+pub(crate) mod identity;
+pub(crate) mod index;
+pub(crate) mod jobs;
+pub(crate) mod lifecycle;
+pub(crate) mod listing;
+pub(crate) mod lost_majority;
+pub(crate) mod mirror;
+pub(crate) mod put_round;
+pub(crate) mod quota;
+pub(crate) mod raft;
+pub(crate) mod read;
+pub(crate) mod recover_drives;
+pub(crate) mod rejected_start;
+pub(crate) mod simulated;
+pub(crate) mod single_node;
+pub(crate) mod sleep;
+pub(crate) mod slow_link;
+pub(crate) mod snapshot_resume;
+pub(crate) mod spare_stage;
+pub(crate) mod timekeeping;
+pub(crate) mod transact;
+pub(crate) mod ttl;
+pub(crate) mod unlink;
+pub(crate) mod upkeep_drives;
+pub(crate) mod write_batch;

@@ -1,3 +1,0 @@
-//! Reporting tests that cannot run.
-
-pub use minikv_base::skipped::report;

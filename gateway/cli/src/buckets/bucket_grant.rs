@@ -1,0 +1,96 @@
+//! `minikv bucket grant` and `minikv bucket revoke`.
+
+use clap::{ArgGroup, Args};
+use http::Method;
+use minikv_model::object::name::split_tenant;
+use minikv_service::tenancy::identity::bucket_grants::{AccessLevel, BucketGrant};
+
+use crate::access::identity::TenantScopeArgs;
+use crate::arguments::bucket_tenant::qualified;
+use crate::exit::{Exit, Failure};
+use crate::operations::cluster::ask;
+use crate::output::Output;
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("level").required(true)), after_help = "\
+Examples:
+  minikv bucket grant photos --user alice --read-write
+  minikv bucket grant photos --group staff --read-only
+
+A grant replaces the earlier one for this bucket. `minikv user ls` shows it as a policy.")]
+pub struct GrantArgs {
+    /// Allow listing and reading objects and their versions
+    #[arg(long, group = "level")]
+    read_only: bool,
+    /// Also allow writing and deleting objects, but not deleting versions or changing settings
+    #[arg(long, group = "level")]
+    read_write: bool,
+    #[command(flatten)]
+    to: GranteeArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("grantee").required(true)))]
+pub struct GranteeArgs {
+    /// Bucket name
+    #[arg(value_parser = super::bucket::bucket_name)]
+    name: String,
+    /// User name
+    #[arg(long, value_name = "NAME", group = "grantee")]
+    user: Option<String>,
+    /// Group name
+    #[arg(long, value_name = "NAME", group = "grantee")]
+    group: Option<String>,
+    #[command(flatten)]
+    scope: TenantScopeArgs,
+}
+
+pub async fn grant(args: GrantArgs, output: Output) -> Result<(), Failure> {
+    let level = if args.read_write {
+        AccessLevel::ReadWrite
+    } else {
+        AccessLevel::ReadOnly
+    };
+    set(args.to, Some(level), output).await
+}
+
+pub async fn set(
+    mut args: GranteeArgs,
+    level: Option<AccessLevel>,
+    output: Output,
+) -> Result<(), Failure> {
+    if let Some((named, bucket)) = split_tenant(&args.name) {
+        let tenant = args.scope.tenant.get_or_insert_with(|| named.to_owned());
+        qualified(tenant, &args.name).map_err(|why| Failure::new(Exit::Usage, why))?;
+        args.name = bucket.to_owned();
+    }
+    let kind = if args.user.is_some() { "user" } else { "group" };
+    let (bucket, name) = (args.name, args.user.or(args.group).unwrap_or_default());
+    let call = |method| {
+        args.scope
+            .call(method, &["buckets", &bucket, "access"])
+            .query(kind, &name)
+    };
+    let call = match level {
+        Some(level) => call(Method::PUT).query("level", level.name()),
+        None => call(Method::DELETE),
+    };
+    let grant: BucketGrant = ask(&args.scope.target, call).await?;
+    let text = match level {
+        Some(level) => format!("granted {kind} {name} {} access to {bucket}", level.name()),
+        None if grant.changed => format!("revoked the grant of {kind} {name} for {bucket}"),
+        None => format!("{kind} {name} has no grant for {bucket}"),
+    };
+    output.answer(|| text, || serde_json::json!(grant))?;
+    if !grant.other_policies.is_empty() {
+        let verb = level.map_or("access", |_| "write to");
+        output.hint(
+            &format!(
+                "other policies may still let {name} {verb} {bucket}: {}",
+                grant.other_policies.join(", ")
+            ),
+            "detach them from the user or its groups: minikv policy detach",
+        );
+    }
+    Ok(())
+}

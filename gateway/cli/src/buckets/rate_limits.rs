@@ -1,0 +1,111 @@
+//! The request and bandwidth limits of tenants, for `minikv quota`.
+
+use clap::Args;
+use http::Method;
+use minikv_admin::rate_limits::{AllRateLimits, TenantRateLimits};
+use minikv_config::Environment;
+use minikv_config::size::{ByteRate, parse_rate};
+use minikv_model::auth::canonical::encode;
+use minikv_service::tenancy::rates::RateChange;
+
+use crate::client::ClientCall;
+use crate::connection::ConnectionArgs;
+use crate::exit::{Exit, Failure};
+use crate::operations::cluster::ask;
+use crate::operations::status::size;
+
+const PATH: &str = "/admin/v1/rate-limits";
+
+#[derive(Args, Debug)]
+pub struct RateArgs {
+    /// Maximum requests per second of a tenant, on each server; 0 removes the limit
+    #[arg(long, value_name = "NUMBER", conflicts_with = "bucket")]
+    requests_per_second: Option<u32>,
+    /// Maximum upload and download rate of a tenant, on each server, such as 100MB/s or 1Gbit/s; 0 removes the limit
+    #[arg(long, value_name = "RATE", value_parser = parse_rate, conflicts_with = "bucket")]
+    bandwidth: Option<ByteRate>,
+}
+
+/// The bytes per second that `--bandwidth` or its variable allows a transfer. 0 means no limit.
+pub(crate) fn transfer_limit(
+    flag: Option<&ByteRate>,
+    environment: &Environment,
+) -> Result<u64, Failure> {
+    const VARIABLE: &str = "MINIKV_BANDWIDTH";
+    let rate = match (flag, environment.get(VARIABLE)) {
+        (None, Some(text)) => Some(
+            parse_rate(text)
+                .map_err(|why| Failure::new(Exit::Usage, format!("{VARIABLE}: {why}")))?,
+        ),
+        _ => flag.cloned(),
+    };
+    let rate = rate.map_or(0, |rate| rate.bytes_per_second);
+    let change = RateChange {
+        requests_per_second: None,
+        bytes_per_second: Some(rate),
+    };
+    match change.apply(Default::default()) {
+        Ok(_) => Ok(rate),
+        Err(too_low) => Err(Failure::new(Exit::Usage, too_low.to_string())),
+    }
+}
+
+impl RateArgs {
+    /// Removes the selected limits.
+    pub fn removing(requests_per_second: bool, bandwidth: bool) -> RateArgs {
+        RateArgs {
+            requests_per_second: requests_per_second.then_some(0),
+            bandwidth: bandwidth.then_some(ByteRate {
+                bytes_per_second: 0,
+            }),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.requests_per_second.is_none() && self.bandwidth.is_none()
+    }
+
+    pub async fn set(
+        &self,
+        target: &ConnectionArgs,
+        tenant: &str,
+    ) -> Result<TenantRateLimits, Failure> {
+        let path = format!("{PATH}/{}", encode(tenant, false));
+        let mut call = ClientCall::new(Method::PUT).path(&path);
+        let requests = self.requests_per_second.map(u64::from);
+        let bytes = self.bandwidth.as_ref().map(|rate| rate.bytes_per_second);
+        for (name, value) in [
+            ("requests_per_second", requests),
+            ("bytes_per_second", bytes),
+        ] {
+            if let Some(value) = value {
+                call = call.query(name, &value.to_string());
+            }
+        }
+        ask(target, call).await
+    }
+}
+
+/// The tenants that have limits.
+pub async fn all(target: &ConnectionArgs) -> Result<Vec<TenantRateLimits>, Failure> {
+    let all: AllRateLimits = ask(target, ClientCall::new(Method::GET).path(PATH)).await?;
+    Ok(all.tenants)
+}
+
+pub fn line(limits: &TenantRateLimits) -> String {
+    let requests = limits
+        .requests_per_second
+        .map(|count| format!("{count} requests/s"));
+    let bytes = limits
+        .bytes_per_second
+        .map(|bytes| format!("{}/s", size(bytes)));
+    let all: Vec<String> = requests.into_iter().chain(bytes).collect();
+    if all.is_empty() {
+        return format!("tenant {}: no rate limits", limits.tenant);
+    }
+    format!(
+        "tenant {}: at most {} on each server",
+        limits.tenant,
+        all.join(" and ")
+    )
+}

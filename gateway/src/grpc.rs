@@ -1,3 +1,0 @@
-//! The key-value API over gRPC.
-
-pub use minikv_admin::grpc::{Services, is_call, refused, sent};
