@@ -160,7 +160,7 @@ step accidents-costs foreground 20 simulator
 step_accidents_costs() { accident_tests --full --jobs 1 cost_of_scans: cost_of_large_tables: bounded_pages: disk_sleep: delivery_queues: backups:; }
 
 step distance foreground 5 release
-step_distance() { with_clients python -m distance.run "$minikv"; }
+step_distance() { with_clients python -m faults.distance.run "$minikv"; }
 
 step operation-costs foreground 2 simulator
 step_operation_costs() { with_clients bench/run.sh operations "$release/minikv"; }
@@ -205,21 +205,21 @@ step_signatures() {
 }
 
 step console-pages foreground 6 release
-step_console_pages() { compat-tests/console/run.sh "$minikv"; }
+step_console_pages() { compat-tests/interfaces/console/run.sh "$minikv"; }
 
 step console-everyday foreground 4 release
 step_console_everyday() {
-  compat-tests/console/run.sh "$minikv" bucket_access bucket_creation bulk_restore folders forms hosting keyboard_focus ca_download narrow_screens snapshots
+  compat-tests/interfaces/console/run.sh "$minikv" bucket_access bucket_creation bulk_restore folders forms hosting keyboard_focus ca_download narrow_screens snapshots
 }
 
 step alerts foreground 1
-step_alerts() { compat-tests/observability/alerts.sh; }
+step_alerts() { compat-tests/integrations/observability/alerts.sh; }
 
 step compose-standby foreground 2 release
-step_compose_standby() { compat-tests/containers/run.sh --standby "$minikv"; }
+step_compose_standby() { compat-tests/deployment/containers/run.sh --standby "$minikv"; }
 
 step traces foreground 3 release
-step_traces() { compat-tests/observability/traces.sh "$minikv"; }
+step_traces() { compat-tests/integrations/observability/traces.sh "$minikv"; }
 
 step keycloak foreground 9 release
 step_keycloak() {
@@ -232,19 +232,19 @@ step_keycloak() {
     mv "$download/keycloak-$version" "$cache"
     rm -r "$download"
   fi
-  PATH=$cache/keycloak-$version/bin:$PATH python3 compat-tests/sso/keycloak_and_samba.py "$minikv" keycloak
+  PATH=$cache/keycloak-$version/bin:$PATH python3 compat-tests/integrations/sso/keycloak_and_samba.py "$minikv" keycloak
 }
 
 step vault foreground 12 release
 step_vault() {
   [ -x "$cache/vault/bin/vault" ] || micromamba create -y -q -p "$cache/vault" -c conda-forge vault=2.0.1 >/dev/null
-  PATH=$cache/vault/bin:$PATH with_clients python -m kms.run "$minikv"
+  PATH=$cache/vault/bin:$PATH with_clients python -m integrations.kms.run "$minikv"
 }
 
 step samba foreground 2 release
 step_samba() {
   apt_install samba samba-ad-provision samba-dsdb-modules samba-vfs-modules winbind
-  python3 compat-tests/sso/keycloak_and_samba.py "$minikv" samba
+  python3 compat-tests/integrations/sso/keycloak_and_samba.py "$minikv" samba
 }
 
 step packages foreground 2 release
@@ -254,18 +254,18 @@ step_packages() {
   packaging/build.sh "$minikv" "$packages" >/dev/null
   dpkg-deb -x "$packages"/minikv_*.deb "$packages/unpacked"
   step_host_system "$packages/unpacked/usr/bin/minikv"
-  compat-tests/release_files/debian-package.sh "$packages"/minikv_*.deb
+  compat-tests/deployment/release_files/debian-package.sh "$packages"/minikv_*.deb
   rm -r "$packages"
 }
 
 step release-files foreground 4 release
-step_release_files() { compat-tests/release_files/workflow.sh "$minikv"; }
+step_release_files() { compat-tests/deployment/release_files/workflow.sh "$minikv"; }
 
 # Unlike `containers`, this fails on a machine that cannot run them.
 step kubernetes foreground 4 release
 step_kubernetes() {
-  compat-tests/containers/run.sh --must "$minikv"
-  compat-tests/helm/kubernetes.sh --must "$minikv"
+  compat-tests/deployment/containers/run.sh --must "$minikv"
+  compat-tests/deployment/helm/kubernetes.sh --must "$minikv"
 }
 
 step chart-scaling foreground 6 release earlier-releases
@@ -276,19 +276,19 @@ step_chart_scaling() {
     micromamba create -y -q -p "$tools" -c conda-forge kubernetes-{server,client}=1.34.3 kubernetes-helm=3.19.0 etcd >/dev/null
   work=$(mktemp -d)
   git archive ce8b6e9 packaging/helm/minikv | tar -x -C "$work"
-  PATH=$tools/bin:$PATH with_clients python compat-tests/helm/sandbox.py "$work/sandbox" "$minikv" "$earlier/ce8b6e9/minikv" \
-    python compat-tests/helm/scaling.py "$work/packaging/helm/minikv"
+  PATH=$tools/bin:$PATH with_clients python compat-tests/deployment/helm/sandbox.py "$work/sandbox" "$minikv" "$earlier/ce8b6e9/minikv" \
+    python compat-tests/deployment/helm/scaling.py "$work/packaging/helm/minikv"
   rm -r "$work"
 }
 
 step minio-setups foreground 2 release
-step_minio_setups() { compat-tests/containers/run.sh --minio-setups --must "$minikv"; }
+step_minio_setups() { compat-tests/deployment/containers/run.sh --minio-setups --must "$minikv"; }
 
 step more-tools foreground 10 release
 step_more_tools() { bash compat-tests/install.sh --full; }
 
 step openapi foreground 4 more-tools
-step_openapi() { bash compat-tests/openapi/run.sh "$minikv"; }
+step_openapi() { bash compat-tests/interfaces/openapi/run.sh "$minikv"; }
 
 step all-clients foreground 11 more-tools
 step_all_clients() { client_tests --full; }
@@ -308,32 +308,32 @@ step_proxies() {
 step listen-addresses foreground 1 release
 step_listen_addresses() {
   apt_install iproute2
-  python3 -m network.listen_addresses "$minikv"
+  python3 -m integrations.network.listen_addresses "$minikv"
 }
 
 step minio-migration foreground 3 more-tools
 step_minio_migration() {
-  MINIKV_IMAGE=minikv with_clients compat-tests/containers/engine.sh --must "$minikv" "$clients/venv/bin/python" "$PWD/compat-tests/migration/identities.py" "$minikv"
+  MINIKV_IMAGE=minikv with_clients compat-tests/deployment/containers/engine.sh --must "$minikv" "$clients/venv/bin/python" "$PWD/compat-tests/other_stores/migration/identities.py" "$minikv"
 }
 
 step minio-history foreground 7 more-tools
 step_minio_history() {
-  with_clients python compat-tests/migration/object_history.py "$minikv"
-  with_clients python compat-tests/migration/object_history.py "$minikv" --cluster
-  with_clients python compat-tests/migration/source_changes.py "$minikv"
+  with_clients python compat-tests/other_stores/migration/object_history.py "$minikv"
+  with_clients python compat-tests/other_stores/migration/object_history.py "$minikv" --cluster
+  with_clients python compat-tests/other_stores/migration/source_changes.py "$minikv"
 }
 
 step other-stores foreground 2 release
 step_other_stores() {
   [ -x "$cache/stores/bin/weed" ] || micromamba create -y -q -p "$cache/stores" -c conda-forge garage=2.2.0 seaweedfs=4.18 >/dev/null
-  PATH=$PATH:$cache/stores/bin with_clients python compat-tests/migration/other_stores.py "$minikv"
+  PATH=$PATH:$cache/stores/bin with_clients python compat-tests/other_stores/migration/other_stores.py "$minikv"
 }
 
 step site-failures foreground 2 more-tools
-step_site_failures() { with_clients python compat-tests/replication/site_failures.py "$minikv"; }
+step_site_failures() { with_clients python compat-tests/other_stores/replication/site_failures.py "$minikv"; }
 
 step minio-permissions foreground 3 more-tools
-step_minio_permissions() { with_clients python -m permissions.run "$minikv"; }
+step_minio_permissions() { with_clients python -m other_stores.permissions.run "$minikv"; }
 
 step minio-variations foreground 3 more-tools
 step_minio_variations() { with_clients python -m s3_api.variations.run "$minikv"; }
@@ -342,18 +342,18 @@ step brokers foreground 14 more-tools
 step_brokers() {
   apt_install mosquitto nats-server rabbitmq-server redis-server
   command -v mvn >/dev/null || apt_install maven
-  compat-tests/brokers/run.sh "$minikv"
+  compat-tests/integrations/brokers/run.sh "$minikv"
 }
 
 step authorization-cost foreground 1 simulator
 step_authorization_cost() { bench/regress.sh --users "$release/minikv"; }
 
 step drive-pairs foreground 4 release
-step_drive_pairs() { with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv" --every-pair; }
+step_drive_pairs() { with_clients python compat-tests/faults/storage/lost_drives_and_nodes.py "$minikv" --every-pair; }
 
 step rolling-upgrades foreground 9 release earlier-releases
 step_rolling_upgrades() {
-  with_clients python -m accidents.upgrade "$earlier/ce8b6e9/minikv" "$minikv"
-  with_clients python -m accidents.skipped_step "$earlier/ce8b6e9/minikv" "$minikv"
+  with_clients python -m faults.accidents.upgrade "$earlier/ce8b6e9/minikv" "$minikv"
+  with_clients python -m faults.accidents.skipped_step "$earlier/ce8b6e9/minikv" "$minikv"
   with_clients tests/released/migration.py "$minikv" "$earlier/ce8b6e9/minikv"
 }

@@ -28,8 +28,8 @@ process_tests() { MINIKV_BINARY=$minikv cargo test --workspace --locked --test i
 simulation_tests() { cargo test "${release_packages[@]}" --test simulation -- --test-threads "$(nproc)" "$@"; }
 simulate() { "$release/simulate" --jobs "$(nproc)" "$@"; }
 # With the dynamically linked binary of the step `simulator`, because faketime has no effect on a static one.
-accident_tests() { with_clients python -m accidents.run "$release/minikv" --patience 3 "$@"; }
-operator_test() { with_clients python -m accidents.operator "$release/minikv" "$@"; }
+accident_tests() { with_clients python -m faults.accidents.run "$release/minikv" --patience 3 "$@"; }
+operator_test() { with_clients python -m faults.accidents.operator "$release/minikv" "$@"; }
 
 step test-build background 15
 step_test_build() { cargo test --workspace --locked --quiet --no-run; }
@@ -53,13 +53,12 @@ step_lint() {
   git grep -lz 'harness\.sh' -- '*.sh' ':!.ci' | xargs -0 shellcheck --external-sources --severity warning compat-tests/harness.sh
   shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,test-runner,with-sudo} fuzz/run.sh tests/scripts/{fresh_clone,rocksdb}.sh
   shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh bench/*.sh \
-    compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
+    compat-tests/deployment/containers/minio-setups.sh compat-tests/deployment/release_files/{contents,workflow}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench
-  # Without distance/__init__.py, which would have the same module name as bench/distance.py.
-  PYTHONPATH='' with_clients mypy --cache-dir "$cache/mypy/tests" --strict bench/{,shared/}*.py compat-tests/helm compat-tests/distance/[!_]*.py \
-    compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} \
-    compat-tests/{,clients/,clients/tensorstore/,replication/}*.py compat-tests/migration/{object_history,other_stores,source_changes}.py
-  with_clients mypy --cache-dir "$cache/mypy/releases" --strict packaging/sbom.py compat-tests/release_files/host_system.py
+  PYTHONPATH='' with_clients mypy --cache-dir "$cache/mypy/tests" --strict bench/{,shared/}*.py compat-tests/deployment/helm compat-tests/faults/{accidents,distance} \
+    compat-tests/{integrations,interfaces/manual,other_stores/permissions,s3_api/variations} \
+    compat-tests/{,clients/,clients/tensorstore/,other_stores/replication/}*.py compat-tests/other_stores/migration/{object_history,other_stores,source_changes}.py
+  with_clients mypy --cache-dir "$cache/mypy/releases" --strict packaging/sbom.py compat-tests/deployment/release_files/host_system.py
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
   cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
 }
@@ -101,12 +100,12 @@ step harness foreground 1
 step_harness() { with_clients python -m pytest -q -p no:cacheprovider compat-tests/test_harness.py | sed 's/ passed in / passed, 0 failed in /'; }
 
 step helm foreground 1
-step_helm() { compat-tests/helm/render.sh "$clients/venv/bin/python"; }
+step_helm() { compat-tests/deployment/helm/render.sh "$clients/venv/bin/python"; }
 
 step host-system foreground 1 release
 step_host_system() {
   apt_install libnss-myhostname
-  python3 compat-tests/release_files/host_system.py "${1:-$minikv}"
+  python3 compat-tests/deployment/release_files/host_system.py "${1:-$minikv}"
 }
 
 step book foreground 1
@@ -121,27 +120,27 @@ step_released_data() {
 }
 
 step containers foreground 3 release
-step_containers() { compat-tests/containers/run.sh "$minikv"; }
+step_containers() { compat-tests/deployment/containers/run.sh "$minikv"; }
 
 step manual foreground 2 release
 step_manual() {
   bash tests/scripts/first_five_minutes.sh "$minikv"
-  with_clients python compat-tests/manual/examples.py "$minikv"
+  with_clients python compat-tests/interfaces/manual/examples.py "$minikv"
 }
 
 step applications foreground 2 release
 step_applications() {
   with_clients compat-tests/s3_api/run.sh "$minikv"
-  with_clients python compat-tests/command_line/client_commands.py "$minikv"
-  with_clients python compat-tests/observability/metrics.py "$minikv"
-  with_clients python compat-tests/migration/minio_admin_api.py "$minikv"
+  with_clients python compat-tests/interfaces/command_line/client_commands.py "$minikv"
+  with_clients python compat-tests/integrations/observability/metrics.py "$minikv"
+  with_clients python compat-tests/other_stores/migration/minio_admin_api.py "$minikv"
 }
 
 step drives foreground 2 release
-step_drives() { with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv"; }
+step_drives() { with_clients python compat-tests/faults/storage/lost_drives_and_nodes.py "$minikv"; }
 
 step console foreground 2 release
-step_console() { PROFILES=desktop compat-tests/console/run.sh "$minikv" first_tour objects public_access; }
+step_console() { PROFILES=desktop compat-tests/interfaces/console/run.sh "$minikv" first_tour objects public_access; }
 
 step clients foreground 3 release
 step_clients() {
@@ -160,8 +159,8 @@ step_storage() {
     printf 'skipped: %s: cannot mount a tmpfs\n' "deletes on a full disk" "a start on a full disk"
   fi
   rmdir "$probe"
-  with_clients python compat-tests/storage/large_stores_and_full_disks.py "$minikv" "${cases[@]}"
-  compat-tests/storage/lost-segment.sh "$minikv"
+  with_clients python compat-tests/faults/storage/large_stores_and_full_disks.py "$minikv" "${cases[@]}"
+  compat-tests/faults/storage/lost-segment.sh "$minikv"
   echo "1 passed, 0 failed"
 }
 

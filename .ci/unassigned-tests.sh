@@ -7,7 +7,7 @@ list_ignored() { cargo test --workspace --locked --quiet "${@/#--include-ignored
 unit_tests() { list_ignored --lib -- "$@"; }
 process_tests() { list_ignored --test integration -- "$@"; }
 simulation_tests() { list_ignored --test simulation -- "$@"; }
-accident_tests() { with_clients python -m accidents.run minikv --list "$@"; }
+accident_tests() { with_clients python -m faults.accidents.run minikv --list "$@"; }
 
 shopt -s inherit_errexit
 calls=$(for function in $(compgen -A function step_); do declare -f "$function"; done | grep -E '^ *([A-Z_]+=\S+ )*(unit|process|simulation|accident)_tests\b')

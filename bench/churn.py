@@ -13,13 +13,13 @@ import re
 import time
 from collections import Counter
 
-from accidents.client import ROOT, send
-from accidents.disk import KIB, MIB
-from accidents.lab import Lab, isolate
-from accidents.node import Node
-from accidents.objects import in_parallel
-from accidents.stores import data_fragments, store_on
-from accidents.versions import enable_versioning
+from faults.accidents.client import ROOT, send
+from faults.accidents.disk import KIB, MIB
+from faults.accidents.lab import Lab, isolate
+from faults.accidents.node import Node
+from faults.accidents.objects import in_parallel
+from faults.accidents.stores import data_fragments, store_on
+from faults.accidents.versions import enable_versioning
 
 # The share of each prune that hits random objects. The rest are the oldest ones.
 PRUNES = {"oldest": 0.0, "mixed": 0.5, "random": 1.0}

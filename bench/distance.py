@@ -2,7 +2,7 @@
 
   bench/run.sh distance --garage BINARY --minio BINARY
 
-Needs the AWS CLI, and what the tests in compat-tests/distance need: root, cc, ip, mkfs.ext4, /dev/net/tun, /dev/fuse and loop devices.
+Needs the AWS CLI, and what the tests in compat-tests/faults/distance need: root, cc, ip, mkfs.ext4, /dev/net/tun, /dev/fuse and loop devices.
 Each measurement of each store has a lab of its own. The table goes to stdout; progress and the causes of failures go to stderr.
 
 A store has three nodes unless the row says otherwise, and the client is on the host of a node. Each host has one link, so a node that
@@ -22,17 +22,14 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-# This script's directory goes last, or the script would hide the package `distance` in compat-tests.
-sys.path.append(sys.path.pop(0))
-
-from accidents.disk import KIB, MIB
-from accidents.lab import Unsupported
-from accidents.node import DAY
-from accidents.objects import in_parallel
-from distance.client import ACCESS, SECRET, Reply
-from distance.lab import Lab, check_machine, open_lab
-from distance.load import failures, put_at_once, quantile_ms, require_success
-from distance.scenarios import (
+from faults.accidents.disk import KIB, MIB
+from faults.accidents.lab import Unsupported
+from faults.accidents.node import DAY
+from faults.accidents.objects import in_parallel
+from faults.distance.client import ACCESS, SECRET, Reply
+from faults.distance.lab import Lab, check_machine, open_lab
+from faults.distance.load import failures, put_at_once, quantile_ms, require_success
+from faults.distance.scenarios import (
     ColdIndex,
     change_links,
     far_upload_rates,

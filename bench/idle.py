@@ -9,9 +9,9 @@ The server's timeouts shrink with its day, so use a lower `--speed` on a busy ma
 import argparse
 import os
 
-from accidents.idle import MONITORED, SPIN_DOWN_SECONDS, watch_idle_drives
-from accidents.lab import Lab, isolate
-from accidents.node import HOUR
+from faults.accidents.idle import MONITORED, SPIN_DOWN_SECONDS, watch_idle_drives
+from faults.accidents.lab import Lab, isolate
+from faults.accidents.node import HOUR
 
 
 def main() -> None:

@@ -14,8 +14,8 @@ from functools import partial
 from statistics import median
 
 from listings import cpu_ms
-from migration.object_history import SECRET, Migration, started
-from migration.source_changes import Bucket
+from other_stores.migration.object_history import SECRET, Migration, started
+from other_stores.migration.source_changes import Bucket
 
 
 def measure(m: Migration, run: Callable[[], object]) -> tuple[float, float]:

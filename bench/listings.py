@@ -12,9 +12,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from accidents.client import ROOT
-from accidents.lab import Lab, form_store
-from accidents.tenants import add_keys
+from faults.accidents.client import ROOT
+from faults.accidents.lab import Lab, form_store
+from faults.accidents.tenants import add_keys
 from shared import launcher
 from shared.launcher import (
     RELEASE,

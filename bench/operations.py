@@ -16,8 +16,8 @@ import re
 import sys
 from pathlib import Path
 
-from accidents.lab import Lab, form_store, isolate
-from accidents.node import Node
+from faults.accidents.lab import Lab, form_store, isolate
+from faults.accidents.node import Node
 from shared.operations_calls import SCENARIOS, Scenario
 from shared.operations_store import Peers, Samples, Store
 

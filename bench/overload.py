@@ -18,10 +18,10 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any
 
-from accidents.client import ROOT
-from accidents.lab import Lab, form_store
-from accidents.node import Node
-from accidents.tenants import (
+from faults.accidents.client import ROOT
+from faults.accidents.lab import Lab, form_store
+from faults.accidents.node import Node
+from faults.accidents.tenants import (
     QUIET,
     add_gateway,
     add_keys,

@@ -52,7 +52,7 @@ go_install mc github.com/minio/mc@v0.0.0-20250313080218-cf909e1063a9
 if [ "$full" = --full ]; then
   # Installed separately, because its dependency versions conflict with the other clients'.
   [ -x "$cache/openapi/bin/python" ] || python3 -m venv "$cache/openapi" || echo "install: python3 -m venv failed" >&2
-  "$cache/openapi/bin/pip" install --quiet --disable-pip-version-check --requirement "$here/openapi/requirements.txt" \
+  "$cache/openapi/bin/pip" install --quiet --disable-pip-version-check --requirement "$here/interfaces/openapi/requirements.txt" \
     || echo "install: pip could not install Schemathesis" >&2
   $pip "s3cmd==2.4.0" "s5cmd==0.3.3" \
     || $pip s3cmd s5cmd \

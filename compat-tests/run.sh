@@ -12,7 +12,8 @@
 #                                     `readwrite`. No client needs root: only the commands that create users, set quotas or run the server do
 #   compat-tests/run.sh --proxy NAME [CLIENT...]   through nginx, traefik, caddy or haproxy, which terminates TLS as in docs/operations/proxies.md
 #
-# A CLIENT is a directory in clients/, or one of s3_api/signatures, network/signed-headers, migration/from-minio and replication/to-minio, without its parent.
+# A CLIENT is a directory in clients/, or one of s3_api/signatures, integrations/network/signed-headers,
+# other_stores/migration/from-minio and other_stores/replication/to-minio, without its parents.
 # Runs over both http and https (with --tls auto), unless SCHEME=http or SCHEME=https is set.
 # MINIKV_BIN is the server binary. Prints one line per check, then "N passed, N failed, N skipped".
 # A missing client is reported as "skipped: not installed" and is never substituted; compat-tests/install.sh
@@ -90,7 +91,7 @@ start_server_and_proxy() {
   mkdir "$home"
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=proxy -addext subjectAltName=IP:127.0.0.1,DNS:localhost \
     -out "$home/s3.pem" -keyout "$home/s3.pem.key" 2>"$home/log"
-  spawn "$home/log" python3 -m network.start_proxy "$PROXY" "$port" "${ENDPOINT#http://}" "$home"
+  spawn "$home/log" python3 -m integrations.network.start_proxy "$PROXY" "$port" "${ENDPOINT#http://}" "$home"
   trust "$home/s3.pem"
   export SCHEME=https ENDPOINT="https://127.0.0.1:$port" AWS_ENDPOINT_URL="https://127.0.0.1:$port"
   ready_when responds "$ENDPOINT/_minikv/readyz"
@@ -181,7 +182,7 @@ for scheme in "${schemes[@]}"; do
     echo "== $client over $SCHEME"
     began=$SECONDS
     : >"$scratch/killed"
-    bash "$here"/*/"$client"/run.sh >"$scratch/said" 2>&1
+    bash "$(find "$here" -maxdepth 4 -path "*/$client/run.sh")" >"$scratch/said" 2>&1
     status=$?
     cat "$scratch/said"
     [ "$scheme" = "${schemes[0]}" ] && printf '%s\t%s\n' "$client" "$(version_of "$scratch/said")" >>"$scratch/versions.tsv"

@@ -5,7 +5,7 @@
 #   --tag vVERSION      require a clean checkout of this tag, with that version in Cargo.toml and CHANGELOG.md
 #
 # Always true: nothing is published, and DIR appears only when it is complete.
-# Elsewhere: testing the files (compat-tests/release_files), publishing them (publish.sh).
+# Elsewhere: testing the files (compat-tests/deployment/release_files), publishing them (publish.sh).
 set -euo pipefail
 umask 022
 fail() { echo "error: $1" >&2; exit 1; }

@@ -27,9 +27,9 @@ jobs:
           python-version: "3.11"
       - uses: azure/setup-helm@v4
       - run: .ci/install-rust
-      - run: pip install -r compat-tests/release_files/requirements.txt
+      - run: pip install -r compat-tests/deployment/release_files/requirements.txt
       - run: packaging/release.sh --tag "$GITHUB_REF_NAME" --repository "${REGISTRY:?set the repository variable IMAGE_REGISTRY}/${GITHUB_REPOSITORY,,}" "$RUNNER_TEMP/release"
-      - run: compat-tests/release_files/contents.sh "$RUNNER_TEMP/release"
+      - run: compat-tests/deployment/release_files/contents.sh "$RUNNER_TEMP/release"
       - run: sudo dpkg -i "$RUNNER_TEMP"/release/minikv_*.deb && sudo minikv health --data-dir /var/lib/minikv
       - uses: actions/upload-artifact@v4
         with:

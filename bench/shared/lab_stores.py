@@ -1,4 +1,4 @@
-"""Starts minikv, Garage or MinIO on the hosts of a lab of compat-tests/distance.
+"""Starts minikv, Garage or MinIO on the hosts of a lab of compat-tests/faults/distance.
 
 Always true: a store has the bucket `data`, and stops with its lab.
 
@@ -11,10 +11,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from functools import partial
 
-from distance.client import ACCESS, SECRET, Client
-from distance.disk import Disk
-from distance.lab import Lab
-from distance.network import Host
+from faults.distance.client import ACCESS, SECRET, Client
+from faults.distance.disk import Disk
+from faults.distance.lab import Lab
+from faults.distance.network import Host
 from harness import Process, responds, until
 
 from . import garage

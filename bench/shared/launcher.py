@@ -2,7 +2,7 @@
 
 Always true: a server stops when its `with` block ends.
 
-Elsewhere: ports and processes (compat-tests/harness.py), and stores with tenants, memory limits or a false clock (compat-tests/accidents/lab.py).
+Elsewhere: ports and processes (compat-tests/harness.py), and stores with tenants, memory limits or a false clock (compat-tests/faults/accidents/lab.py).
 """
 
 import os

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from functools import cache
 
-from accidents.client import ROOT
+from faults.accidents.client import ROOT
 from minio.crypto import encrypt
 
 from shared.operations_store import (

@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-from accidents.client import ROOT, Response, sign
-from accidents.cost import cpu_ms
-from accidents.node import Node
-from accidents.objects import in_parallel
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from faults.accidents.client import ROOT, Response, sign
+from faults.accidents.cost import cpu_ms
+from faults.accidents.node import Node
+from faults.accidents.objects import in_parallel
 
 TENANT = "tenant-access-key", "tenant-secret-key"
 POLICY = json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::data/*"}]})

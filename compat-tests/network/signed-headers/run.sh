@@ -1,3 +1,0 @@
-#!/usr/bin/env bash
-# Signed requests that proxies are known to change. Needs only Python.
-exec python3 -m network.proxied_requests
