@@ -1,4 +1,4 @@
-//! Tests a real server's console with the requests that a browser sends. `compat-tests/console/run.sh`
+//! Tests a real server's console with the requests that a browser sends. `compat-tests/interfaces/console/run.sh`
 //! walks through its pages.
 
 mod usable_buckets;

@@ -1,4 +1,4 @@
-//! `minikv import --iam` with unusual archives. `compat-tests/migration/identities.py` imports from a real MinIO.
+//! `minikv import --iam` with unusual archives. `compat-tests/other_stores/migration/identities.py` imports from a real MinIO.
 
 use std::io::Write;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! MinIO's static key and auto-encryption, with a real server.
 //!
-//! Elsewhere: Vault, clusters and drives (`compat-tests/kms`).
+//! Elsewhere: Vault, clusters and drives (`compat-tests/integrations/kms`).
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! `minikv restore --follow` and `--promote` with real servers.
 //!
-//! Elsewhere: kills, full disks, damage and clusters (`compat-tests/accidents/test_standby.py`).
+//! Elsewhere: kills, full disks, damage and clusters (`compat-tests/faults/accidents/test_standby.py`).
 
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};

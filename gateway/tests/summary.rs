@@ -1,6 +1,6 @@
 //! The summary of a single node in commands and metrics.
 //!
-//! Elsewhere: clusters and small disks (`compat-tests/accidents/test_summary.py`).
+//! Elsewhere: clusters and small disks (`compat-tests/faults/accidents/test_summary.py`).
 
 use minikv_tests::Poller;
 

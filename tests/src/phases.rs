@@ -166,12 +166,8 @@ pub async fn check_everything(world: &World) -> Result<(), String> {
 
 /// Transactions that the crash interrupted must finish without changing anything that was observed.
 async fn transactions_end(world: &World) -> Result<(), String> {
-    let open = || {
-        world
-            .node
-            .unfinished_work()
-            .map_err(|error| error.to_string())
-    };
+    let open =
+        || minikv_checks::unfinished_work(&world.node.kv()).map_err(|error| error.to_string());
     let mut waited = false;
     let deadline = clock::now() + TRANSACTION_TIMEOUT;
     while !open()?.is_empty() {

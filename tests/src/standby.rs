@@ -280,13 +280,17 @@ pub async fn check_data(node: &Node) -> Result<(), CheckError> {
     let settled = Poller::within_secs(60)
         .every_ms(1000)
         .try_until_async(|| async {
-            match node.unsettled_storage(&[]) {
+            match minikv_checks::unsettled_storage(&node.kv(), &[]) {
                 Ok(unsettled) if unsettled.is_empty() => Ok(()),
                 other => Err(format!("{other:?}")),
             }
         });
     settled.await?;
-    let damage = [node.wrong_digests()?, node.damaged_contents().await?].concat();
+    let damage = [
+        minikv_checks::wrong_digests(&node.kv())?,
+        minikv_checks::damaged_contents(&node.kv()).await?,
+    ]
+    .concat();
     if damage.is_empty() {
         Ok(())
     } else {

@@ -154,12 +154,12 @@ impl Recording {
     /// Returns the index of the line, or `None` if the recording is full.
     fn enter(&self, step: WaitStep, group: Option<GroupId>, now: Instant) -> Option<usize> {
         let mut lines = self.lines.lock();
-        for (place, slot) in lines.lines.iter_mut().enumerate() {
+        for (position, slot) in lines.lines.iter_mut().enumerate() {
             match slot {
                 Some(open) if open.line.step == step && open.line.group == group => {
                     open.running += 1;
                     open.line.times += 1;
-                    return Some(place);
+                    return Some(position);
                 }
                 Some(_) => {}
                 None => {
@@ -172,15 +172,15 @@ impl Recording {
                         times: 1,
                     };
                     *slot = Some(StepSlot { line, running: 1 });
-                    return Some(place);
+                    return Some(position);
                 }
             }
         }
         None
     }
 
-    fn leave(&self, place: usize, from: Instant, until: Instant) {
-        if let Some(Some(open)) = self.lines.lock().lines.get_mut(place) {
+    fn leave(&self, position: usize, from: Instant, until: Instant) {
+        if let Some(Some(open)) = self.lines.lock().lines.get_mut(position) {
             open.running -= 1;
             open.line.waited += until.since(from);
             let until = until.since(self.began);
@@ -218,7 +218,7 @@ pub fn note(name: &'static str, text: impl FnOnce() -> String) {
         let notes = &mut recording.lines.lock().notes;
         let known = notes.iter().position(|(known, _)| *known == name);
         match known {
-            Some(place) => notes[place].1 = text,
+            Some(position) => notes[position].1 = text,
             None if notes.len() < MAX_NOTES => notes.push((name, text)),
             None => {}
         }
@@ -236,8 +236,8 @@ pub struct Waiting {
 pub fn begin(step: WaitStep, group: Option<GroupId>) -> Waiting {
     let of = CURRENT.try_with(|recording| {
         let now = clock::now();
-        let place = recording.enter(step, group, now)?;
-        Some((recording.clone(), place, now))
+        let position = recording.enter(step, group, now)?;
+        Some((recording.clone(), position, now))
     });
     Waiting {
         group,
@@ -248,10 +248,10 @@ pub fn begin(step: WaitStep, group: Option<GroupId>) -> Waiting {
 impl Waiting {
     /// Ends this wait at `at`, and records `step` from then until now.
     pub fn then(mut self, step: WaitStep, at: Option<Instant>) {
-        if let (Some(at), Some((recording, place, from))) = (at, self.of.take()) {
-            recording.leave(place, from, at);
-            if let Some(place) = recording.enter(step, self.group, at) {
-                recording.leave(place, at, clock::now());
+        if let (Some(at), Some((recording, position, from))) = (at, self.of.take()) {
+            recording.leave(position, from, at);
+            if let Some(position) = recording.enter(step, self.group, at) {
+                recording.leave(position, at, clock::now());
             }
         }
     }
@@ -259,8 +259,8 @@ impl Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        if let Some((recording, place, from)) = self.of.take() {
-            recording.leave(place, from, clock::now());
+        if let Some((recording, position, from)) = self.of.take() {
+            recording.leave(position, from, clock::now());
         }
     }
 }
@@ -268,8 +268,8 @@ impl Drop for Waiting {
 /// Records a wait that began at `since` and ends now.
 pub fn waited(step: WaitStep, since: Instant) {
     let _ = CURRENT.try_with(|recording| {
-        if let Some(place) = recording.enter(step, None, since) {
-            recording.leave(place, since, clock::now());
+        if let Some(position) = recording.enter(step, None, since) {
+            recording.leave(position, since, clock::now());
         }
     });
 }

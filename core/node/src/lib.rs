@@ -14,7 +14,6 @@
 //!   backup/             a point-in-time copy of all groups, and restoring from it
 //!   standby/            a restore that stays up to date, and its promotion
 //!   recover             `minikv recover`, on a stopped node
-//!   consistency_check   for tests: checks stored data against the rows that reference it
 //! ```
 
 mod background;
@@ -23,7 +22,6 @@ mod boot;
 mod cluster;
 mod complete_copies;
 mod condition;
-mod consistency_check;
 mod control_requests;
 mod exclusion;
 mod gateways;
@@ -32,7 +30,6 @@ mod migration;
 mod object_counts;
 mod options;
 mod owner_mark;
-mod pack_rows;
 mod peer_keys;
 mod peer_requests;
 mod proposal_dedup;
@@ -59,14 +56,12 @@ pub use cluster::{
     NodeOverview, Overview, Rebalance, RecoveredGroup, RecoveryPlan, RecoveryRefused,
     UnreadableObjects, VersionStatus,
 };
-pub use consistency_check::{GroupSessions, ReferenceCache};
 pub use gateways::{Gateway, GatewayTokens};
 pub use minikv_drives as drives;
 pub use minikv_proto::row::{MemberRole, NodeState};
 pub use minikv_state::cluster_version::ClusterVersion;
 pub use minikv_storage::log::FsyncPolicy;
 pub use options::{Cluster, EngineKind, Founders, Joining, Limits, NodeOptions, Presence};
-pub use pack_rows::PackRows;
 pub use recover::{LostEntry, RecoverError, Recovery, recover, recover_all};
 pub use running::Node;
 pub use start::lock;

@@ -45,7 +45,7 @@ impl Administrator {
 
     pub fn rights(&self) -> Rights<'_> {
         Rights {
-            who: &self.principal,
+            principal: &self.principal,
             all_tenants: self.all_tenants,
         }
     }
@@ -90,7 +90,7 @@ pub(super) fn self_service(caller: &auth::Caller) -> Result<(), &'static str> {
         return Err("self-service for access keys is turned off for you");
     }
     let rights = Rights {
-        who: caller,
+        principal: caller,
         all_tenants: false,
     };
     if !rights.is_whole() {

@@ -83,11 +83,11 @@ pub async fn begin(State(state): State<HttpState>) -> Response {
         Ok(ancestors) => ancestors,
         Err(error) => return failed(&error),
     };
-    let moment = match state.probes.node().begin_backup().await {
-        Ok(moment) => moment,
+    let point = match state.probes.node().begin_backup().await {
+        Ok(point) => point,
         Err(error) => return failed(&error),
     };
-    let groups = moment.groups.iter().map(|at| BackedUpGroup {
+    let groups = point.groups.iter().map(|at| BackedUpGroup {
         group: at.group,
         node: at.node,
         term: at.term,
@@ -103,12 +103,12 @@ pub async fn begin(State(state): State<HttpState>) -> Response {
     let failure = failures.find(|failure| failure.scope.is_none());
     answer(&BackupBegun {
         missing_key: failure.map(|failure| failure.error),
-        id: moment.id.to_string(),
-        paused_ms: moment.paused.as_millis() as u64,
+        id: point.id.to_string(),
+        paused_ms: point.paused.as_millis() as u64,
         store: BackedUpStore {
-            cluster: format!("{:032x}", moment.cluster),
-            cluster_version: moment.version.0,
-            floor_ms: moment.floor_ms,
+            cluster: format!("{:032x}", point.cluster),
+            cluster_version: point.version.0,
+            floor_ms: point.floor_ms,
             ancestors,
             groups: groups.collect(),
             keyring: (!state.is_ring_apart).then(|| ring.stored().text().to_string()),

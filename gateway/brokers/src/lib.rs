@@ -3,7 +3,7 @@
 //! Always true: a message counts as published only after the broker has acknowledged it.
 //!
 //! Elsewhere: timeouts and reconnecting (`outbound::broker`), the options (`config::targets`), tests
-//! with real brokers (`compat-tests/brokers`).
+//! with real brokers (`compat-tests/integrations/brokers`).
 
 mod amqp;
 mod amqp_transport;

@@ -86,6 +86,11 @@ impl Failure {
         Failure::new(exit, format!("{}: {cause}", what.into()))
     }
 
+    /// Whether the server could not answer, as opposed to rejecting the request.
+    pub fn is_server_failure(&self) -> bool {
+        self.exit == Exit::Unavailable || self.code.as_deref() == Some("InternalError")
+    }
+
     /// Formats the failure as text for standard error.
     pub fn text(&self) -> String {
         let mut text = format!("error: {}\n", self.what);

@@ -81,7 +81,7 @@ impl KvPort {
         F: Future<Output = Response<Body>>,
     {
         let is_grpc = request.version() == Version::HTTP_2;
-        let Some(place) = self.admission.enter().await else {
+        let Some(slot) = self.admission.enter().await else {
             self.metrics.slow_down();
             let status = StatusCode::SERVICE_UNAVAILABLE;
             measure.refused(status);
@@ -92,16 +92,16 @@ impl KvPort {
                 false => refusal.response(),
             };
         };
-        request.body_mut().set_slot(place.clone());
-        request.extensions_mut().insert(place.clone());
+        request.body_mut().set_slot(slot.clone());
+        request.extensions_mut().insert(slot.clone());
         let asked = RequestSummary::of(&request, secured);
         let uri = request.uri().clone();
         let mut response = {
             // Pinned here, so that the large future is not copied.
             let routed = pin!(route(request.map(Body::new)));
-            request_memory::charged_to(&place, routed).await
+            request_memory::charged_to(&slot, routed).await
         };
-        if place.was_rejected() {
+        if slot.was_rejected() {
             self.metrics.slow_down();
         }
         let audited = match response.extensions_mut().remove::<KvCallRecord>() {
@@ -121,17 +121,13 @@ impl KvPort {
         };
         let mut measure = measure.answered(audited);
         if let Some(owner) = measure.public_owner() {
-            self.auditor
-                .ops
-                .rates()
-                .limit_anonymous(&place, owner)
-                .await;
+            self.auditor.ops.rates().limit_anonymous(&slot, owner).await;
         }
         if response.extensions().get::<UnboundedResponse>().is_some() {
-            place.begin_unbounded_response();
+            slot.begin_unbounded_response();
             measure.ends_here();
         }
-        response.map(|body| Body::new(Measured::admitted(body, measure, Some(place))))
+        response.map(|body| Body::new(Measured::admitted(body, measure, Some(slot))))
     }
 }
 

@@ -347,23 +347,23 @@ impl S3Port {
         mut measure: Measure,
     ) -> Response<<S3Port as Handler>::Body> {
         let is_admin = request.uri().path().starts_with("/minio/admin/");
-        let place = self.admission.enter().await;
+        let slot = self.admission.enter().await;
         let mut audited = None;
-        let response = if let Some(place) = &place {
-            request.body_mut().set_slot(place.clone());
-            request.extensions_mut().insert(place.clone());
+        let response = if let Some(slot) = &slot {
+            request.body_mut().set_slot(slot.clone());
+            request.extensions_mut().insert(slot.clone());
             if is_admin && let Some(port) = self.admin_port(request.headers(), peer, client) {
                 request.extensions_mut().insert(port);
             }
             let asked = RequestSummary::of(&request, self.secured);
             let mut response = match &self.website {
-                None => request_memory::charged_to(place, self.service.handle(request)).await,
+                None => request_memory::charged_to(slot, self.service.handle(request)).await,
                 Some(website) => {
                     let head = request.into_parts().0;
-                    request_memory::charged_to(place, website.handle(&head)).await
+                    request_memory::charged_to(slot, website.handle(&head)).await
                 }
             };
-            if place.was_rejected() {
+            if slot.was_rejected() {
                 self.metrics.slow_down();
             }
             if let Some(outcome) = response.extensions().get::<LateOutcome>() {
@@ -387,17 +387,16 @@ impl S3Port {
             refused
         };
         let mut measure = measure.answered(audited);
-        if let (Some(owner), Some(slot)) = (measure.public_owner(), &place) {
+        if let (Some(owner), Some(slot)) = (measure.public_owner(), &slot) {
             self.ops.rates().limit_anonymous(slot, owner).await;
         }
         if response.extensions().get::<UnboundedResponse>().is_some() {
-            place
-                .iter()
+            slot.iter()
                 .for_each(AdmissionSlot::begin_unbounded_response);
             measure.ends_here();
         }
         response.map(|body| {
-            GuardedBody::new(Either::Left(Measured::admitted(body, measure, place)), None)
+            GuardedBody::new(Either::Left(Measured::admitted(body, measure, slot)), None)
         })
     }
 }

@@ -117,7 +117,7 @@ async fn begin(
         .with_minio_action(MinioAction::ListenBucketNotification);
     let watch = ops::watch_objects(ctx, &caller, request).await?;
     let (ctx, region) = (ctx.clone(), ctx.region_name());
-    let told = stream::unfold(watch, move |mut watch| {
+    let events = stream::unfold(watch, move |mut watch| {
         let ctx = ctx.clone();
         async move {
             let mut objects = Vec::new();
@@ -126,11 +126,11 @@ async fn begin(
             Some(((changes, objects), watch))
         }
     });
-    let told = told.map(move |(changes, objects)| {
+    let events = events.map(move |(changes, objects)| {
         let lines = wanted.encode(&changes, &objects, &region);
         Ok::<_, Infallible>(Frame::data(lines))
     });
-    let body = s3s::Body::http_body_unsync(StreamBody::new(told));
+    let body = s3s::Body::http_body_unsync(StreamBody::new(events));
     Ok(ReplyBody::wire(body))
 }
 
@@ -138,8 +138,8 @@ fn bucket_of(hosts: &Hosts, path: &str, call: &S3Call) -> Result<BucketRef, Wire
     let bad_uri = |_| WireError::bad("InvalidURI", "Couldn't parse the specified URI.");
     let path = canonical::decode(path, false).map_err(bad_uri)?;
     let host = call.header("host").unwrap_or_default();
-    let place = front::place(hosts, call.headers.get(HOST), &path);
-    if place != ResourceLevel::Bucket {
+    let level = front::level(hosts, call.headers.get(HOST), &path);
+    if level != ResourceLevel::Bucket {
         let message = "ListenNotification is not implemented: specify one bucket, as in mc watch ALIAS/BUCKET";
         return Err(WireError::new(
             "NotImplemented",

@@ -79,7 +79,7 @@ fn read(asked: QueueConfiguration) -> Result<NotificationRule, WireError> {
     let filters = filters.and_then(|key| key.filter_rules);
     for filter in filters.unwrap_or_default() {
         let name = filter.name.as_ref().map(FilterRuleName::as_str);
-        let place = match name.unwrap_or_default().to_ascii_lowercase().as_str() {
+        let affix = match name.unwrap_or_default().to_ascii_lowercase().as_str() {
             "prefix" => &mut rule.prefix,
             "suffix" => &mut rule.suffix,
             _ => {
@@ -88,7 +88,7 @@ fn read(asked: QueueConfiguration) -> Result<NotificationRule, WireError> {
                     .detail("ArgumentName", "FilterRule.Name"));
             }
         };
-        if place.replace(filter.value.unwrap_or_default()).is_some() {
+        if affix.replace(filter.value.unwrap_or_default()).is_some() {
             let message = "Cannot specify more than one prefix rule or suffix rule in a filter.";
             return Err(WireError::bad("InvalidArgument", message)
                 .detail("ArgumentName", "FilterRule.Name"));

@@ -44,7 +44,7 @@ pub enum ResourceLevel {
 /// The error for a request without an operation.
 pub(crate) fn no_operation(
     method: &str,
-    place: ResourceLevel,
+    level: ResourceLevel,
     query: &[(String, String)],
 ) -> WireError {
     let mut names = query.iter().map(|(name, _)| name);
@@ -54,7 +54,7 @@ pub(crate) fn no_operation(
     let plain = !query
         .iter()
         .any(|(name, _)| find_sub_resource(name).is_some());
-    if method == "POST" && place == ResourceLevel::Bucket && plain {
+    if method == "POST" && level == ResourceLevel::Bucket && plain {
         let message = "Bucket POST must be of the enclosure-type multipart/form-data";
         return WireError::new(
             "PreconditionFailed",
@@ -70,11 +70,11 @@ pub(crate) fn no_operation(
 pub(crate) fn with_methods(
     error: WireError,
     method: &str,
-    place: ResourceLevel,
+    level: ResourceLevel,
     query: &[(String, String)],
 ) -> WireError {
     let resource = query.iter().find_map(|(name, _)| find_sub_resource(name));
-    let (kind, methods): (&str, &[&str]) = match (resource, place) {
+    let (kind, methods): (&str, &[&str]) = match (resource, level) {
         (Some(resource), ResourceLevel::Bucket) => (resource.name, resource.bucket.methods),
         (Some(resource), ResourceLevel::Object) => (resource.name, resource.object.methods),
         (_, ResourceLevel::Service) => ("SERVICE", &["GET"]),

@@ -360,9 +360,9 @@ impl ErrorContext {
         }
     }
 
-    fn place(&self, hosts: &Hosts) -> ResourceLevel {
+    fn level(&self, hosts: &Hosts) -> ResourceLevel {
         let path = canonical::decode(self.uri.path(), false).unwrap_or_default();
-        front::place(hosts, self.host.as_ref(), &path)
+        front::level(hosts, self.host.as_ref(), &path)
     }
 
     fn query(&self) -> Vec<(String, String)> {
@@ -383,7 +383,7 @@ impl ErrorContext {
 
     /// The error for a request without an operation.
     fn nothing(&self, hosts: &Hosts) -> WireError {
-        route::no_operation(self.method.as_str(), self.place(hosts), &self.query())
+        route::no_operation(self.method.as_str(), self.level(hosts), &self.query())
     }
 
     fn refuse(&self, hosts: &Hosts, mut error: WireError) -> Response<ReplyBody> {
@@ -399,7 +399,7 @@ impl ErrorContext {
             route::with_methods(
                 error,
                 self.method.as_str(),
-                self.place(hosts),
+                self.level(hosts),
                 &self.query(),
             )
         } else {

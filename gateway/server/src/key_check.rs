@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use minikv_admin::backups::KEY_CHECK_JOB;
 use minikv_base::env::clock;
 use minikv_base::jobs::{Job, JobError};
@@ -109,22 +110,32 @@ async fn check(kv: &Kv, ring: &KeyRing, job: &Job) -> Result<Finding, KvError> {
         } else if !own.is_subset(&listed) {
             (Ok(()), &own | &listed)
         } else if let Some(id) = listed.difference(&own).next() {
-            let mut search = Box::pin(search(kv, ring, SearchDepth::All));
-            let finding = if let Ok(result) = clock::timeout(TICK, &mut search).await {
-                result?
-            } else {
-                job.failed(JobError::persistent(format!(
-                    "the key ring lacks the master key {id}, which this store has had; searching for data that needs it"
-                )));
-                search.await?
-            };
-            (finding, own.clone())
+            let search = Box::pin(search(kv, ring, SearchDepth::All));
+            (search_for_lost_key(job, id, search).await?, own.clone())
         } else {
             return Ok(Ok(()));
         };
         if finding.is_err() || (write_ids(kv, revision, &wanted).await? && wanted == own) {
             return Ok(finding);
         }
+    }
+}
+
+/// Fails the job unless the search ends quickly, because data may need the key until it says otherwise.
+async fn search_for_lost_key(
+    job: &Job,
+    id: &str,
+    mut search: BoxFuture<'_, Result<Finding, KvError>>,
+) -> Result<Finding, KvError> {
+    let early = clock::timeout(TICK, &mut search).await;
+    if !matches!(early, Ok(Ok(_))) {
+        job.failed(JobError::persistent(format!(
+            "the key ring lacks the master key {id}, which this store has had; searching for data that needs it"
+        )));
+    }
+    match early {
+        Ok(result) => result,
+        Err(_) => search.await,
     }
 }
 
@@ -136,4 +147,28 @@ async fn search(kv: &Kv, ring: &KeyRing, depth: SearchDepth) -> Result<Finding, 
              store's newest key ring back or, if the key is lost, delete the data that needs it"
         ))),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use minikv_base::jobs::Jobs;
+
+    use super::*;
+
+    async fn fails_the_job(result: Result<Finding, KvError>) -> bool {
+        let jobs = Jobs::default();
+        let job = jobs.register(KEY_CHECK_JOB);
+        let is_ok = result.is_ok();
+        let returned = search_for_lost_key(&job, "7", Box::pin(async { result })).await;
+        assert_eq!(returned.is_ok(), is_ok);
+        !jobs.statuses()[0].failing.is_empty()
+    }
+
+    /// A backup succeeds unless the job is failing.
+    #[tokio::test]
+    async fn lost_key_counts_as_needed_if_its_search_fails() {
+        let no_leader = KvError::Unavailable("no leader".to_owned());
+        assert!(fails_the_job(Err(no_leader)).await);
+        assert!(!fails_the_job(Ok(Ok(()))).await);
+    }
 }

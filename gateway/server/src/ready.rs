@@ -124,8 +124,8 @@ fn print(banner: &Banner<'_>, root: &Credentials, ready: Ready, config: &Config)
         Ready::Silent => String::new(),
     };
     let mut stdout = std::io::stdout();
-    let told = stdout.write_all(text.as_bytes());
-    if let Err(error) = told.and_then(|()| stdout.flush()) {
+    let written = stdout.write_all(text.as_bytes());
+    if let Err(error) = written.and_then(|()| stdout.flush()) {
         tracing::warn!(%error, "cannot write the startup banner to standard output");
     }
     let ready_ms = banner.took.as_millis() as u64;

@@ -1,4 +1,4 @@
-//! `mkdir DATA/BUCKET` before a start. Mount points are tested in `compat-tests/containers`.
+//! `mkdir DATA/BUCKET` before a start. Mount points are tested in `compat-tests/deployment/containers`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

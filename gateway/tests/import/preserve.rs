@@ -1,4 +1,4 @@
-//! `minikv import --preserve`. `compat-tests/migration/object_history.py` tests it with MinIO.
+//! `minikv import --preserve`. `compat-tests/other_stores/migration/object_history.py` tests it with MinIO.
 
 use std::process::Output;
 

@@ -1,6 +1,6 @@
 //! Broker targets, MinIO's variables and declared targets, as far as they need no real broker.
 //!
-//! Elsewhere: real brokers, and the comparison with MinIO (`compat-tests/brokers`).
+//! Elsewhere: real brokers, and the comparison with MinIO (`compat-tests/integrations/brokers`).
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};

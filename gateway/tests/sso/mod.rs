@@ -1,6 +1,6 @@
 //! Sign-in through identity providers.
 //!
-//! Elsewhere: a real OpenID Connect provider, in a browser (`compat-tests/console/sso.js`).
+//! Elsewhere: a real OpenID Connect provider, in a browser (`compat-tests/interfaces/console/sso.js`).
 
 mod code_flow;
 mod issuer;

@@ -262,7 +262,7 @@ async fn every_operation_follows_the_suspension_of_the_bucket_owner() {
     let upload = upload.one("UploadId");
     let root = Principal::root(ACCESS_KEY);
     let by = Rights {
-        who: &root,
+        principal: &root,
         all_tenants: true,
     };
     let identities = world.ops.identities();

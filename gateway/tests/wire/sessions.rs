@@ -77,7 +77,7 @@ pub(super) async fn add_member(world: &World, policy: &str) -> Keys {
     }
     let root = Principal::root(ACCESS_KEY);
     let by = Rights {
-        who: &root,
+        principal: &root,
         all_tenants: true,
     };
     let new = NewUser {
@@ -181,7 +181,7 @@ async fn session_is_revoked_with_its_parent_key() {
     assert_eq!(get().await.text(), "x");
     let root = Principal::root(ACCESS_KEY);
     let by = Rights {
-        who: &root,
+        principal: &root,
         all_tenants: true,
     };
     let identities = world.ops.identities();

@@ -394,7 +394,7 @@ impl Simulation {
         }
         self.until("no cut is orphaned", || {
             self.running().iter().all(|node| {
-                node.snapshots_with_cuts()
+                minikv_checks::snapshots_with_cuts(&node.kv())
                     .is_ok_and(|ids| ids.is_subset(&existing))
             })
         })

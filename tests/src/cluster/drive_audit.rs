@@ -6,8 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use minikv_base::env::clock;
+use minikv_checks::PackRows;
+use minikv_node::Node;
 use minikv_node::drives::{DriveCommandError, DriveCondition, FlushMark, SchemeChoice};
-use minikv_node::{Node, PackRows};
 use minikv_sim::MountHealth;
 
 use super::Simulation;
@@ -24,10 +25,7 @@ pub fn compare(nodes: &Nodes, demands: PackDemands) -> Vec<String> {
     for node in nodes.intact() {
         let of_node = nodes.drives(node, |drives| drives.disks());
         disks.extend(of_node.into_iter().map(|disk| (node, disk)));
-        if let Some(Err(error)) = nodes
-            .running(node)
-            .map(|node| node.collect_pack_rows(&mut rows))
-        {
+        if let Some(Err(error)) = nodes.running(node).map(|node| rows.collect(&node.kv())) {
             return vec![format!("node {node}: {error}")];
         }
     }

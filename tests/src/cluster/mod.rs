@@ -71,8 +71,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use minikv_base::env::{clock, task};
+use minikv_checks::ReferenceCache;
 use minikv_cluster::kv::{Bucket, CreateBucket, CreateBucketError, Versioning};
-use minikv_node::{Limits as NodeLimits, Node, ReferenceCache};
+use minikv_node::{Limits as NodeLimits, Node};
 use minikv_sim::{Machine, NetworkConditions, Sim, SimNet};
 use parking_lot::Mutex;
 

@@ -220,7 +220,7 @@ mod tests {
             cluster.put(1, "key", SMALL).await;
             let release_time = 3 * fixed_limits().release_after;
             clock::sleep(release_time).await;
-            let unsettled = cluster.node(1).unsettled_storage(&[]).unwrap();
+            let unsettled = minikv_checks::unsettled_storage(&cluster.node(1).kv(), &[]).unwrap();
             let is_held = |line: &String| line.ends_with("items to be released");
             assert!(unsettled.iter().any(is_held), "{unsettled:?}");
 

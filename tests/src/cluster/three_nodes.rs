@@ -171,10 +171,11 @@ impl ThreeNodes {
         Poller::within(within)
             .every_ms(1000)
             .until("storage has settled", || {
-                let loose = |node| match self.node(node).unsettled_storage(&[]) {
-                    Ok(loose) => loose,
-                    Err(error) => vec![error.to_string()],
-                };
+                let loose =
+                    |node| match minikv_checks::unsettled_storage(&self.node(node).kv(), &[]) {
+                        Ok(loose) => loose,
+                        Err(error) => vec![error.to_string()],
+                    };
                 let loose: Vec<String> = (1..=3).flat_map(loose).collect();
                 if loose.is_empty() {
                     return Ok(());
@@ -186,7 +187,7 @@ impl ThreeNodes {
 
     /// Contents that fail verification on a node's disk.
     pub async fn damaged(&self, node: u64) -> Vec<String> {
-        match self.node(node).damaged_contents().await {
+        match minikv_checks::damaged_contents(&self.node(node).kv()).await {
             Ok(bad) => bad,
             Err(error) => vec![error.to_string()],
         }

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use minikv_node::{Node, ReferenceCache};
+use minikv_checks::ReferenceCache;
+use minikv_node::Node;
 
 /// Time allowed for the second guarantee: stages without progress are abandoned, and freed chunks
 /// are released 15 s later.
@@ -18,7 +19,7 @@ const SHOWN: usize = 20;
 
 /// Reports unsettled storage on one node. `lost` lists the nodes that permanently lost their disks.
 pub fn check(node: u64, running: &Node, lost: &[u64]) -> Vec<String> {
-    let loose = match running.unsettled_storage(lost) {
+    let loose = match minikv_checks::unsettled_storage(&running.kv(), lost) {
         Ok(loose) => loose,
         Err(error) => vec![format!("a copy cannot be read: {error}")],
     };
@@ -28,7 +29,7 @@ pub fn check(node: u64, running: &Node, lost: &[u64]) -> Vec<String> {
 
 /// Chunks that a node lacks and that are not on the list of missing copies.
 pub fn unlisted(node: u64, running: &Node, cache: &mut ReferenceCache) -> Vec<String> {
-    let gaps = running.unlisted_missing_frames(cache).unwrap_or_default();
+    let gaps = minikv_checks::unlisted_missing_frames(&running.kv(), cache).unwrap_or_default();
     let lines = gaps.into_iter().take(SHOWN);
     lines
         .map(|what| {
@@ -39,7 +40,7 @@ pub fn unlisted(node: u64, running: &Node, cache: &mut ReferenceCache) -> Vec<St
 
 /// Reads every chunk and inline content from this node's own disk.
 pub async fn read(node: u64, running: &Node) -> Vec<String> {
-    match running.damaged_contents().await {
+    match minikv_checks::damaged_contents(&running.kv()).await {
         Ok(bad) => {
             let lines = bad.into_iter().take(SHOWN);
             lines.map(|what| format!("node {node}: {what}")).collect()

@@ -7,7 +7,7 @@ use minikv_node::{Node, ReplicaStatus};
 
 /// Reports replicas whose digest does not match their rows.
 pub fn recounted(node: u64, running: &Node) -> Vec<String> {
-    let wrong = match running.wrong_digests() {
+    let wrong = match minikv_checks::wrong_digests(&running.kv()) {
         Ok(wrong) => wrong,
         Err(error) => vec![format!("a copy cannot be read: {error}")],
     };

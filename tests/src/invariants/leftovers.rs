@@ -10,7 +10,9 @@ use minikv_node::Node;
 
 /// Reports leftovers on the replicas of these nodes.
 pub fn check(nodes: &[Arc<Node>]) -> Vec<String> {
-    let left = nodes.iter().map(|node| node.unfinished_work());
+    let left = nodes
+        .iter()
+        .map(|node| minikv_checks::unfinished_work(&node.kv()));
     let left = left.collect::<Result<Vec<_>, KvError>>();
     match left.and_then(|left| Ok((left.concat(), sessions(nodes)?))) {
         Ok((ends, sessions)) => {
@@ -24,7 +26,7 @@ pub fn check(nodes: &[Arc<Node>]) -> Vec<String> {
 fn sessions(nodes: &[Arc<Node>]) -> Result<Vec<String>, KvError> {
     let (mut there, mut own) = (BTreeSet::new(), BTreeSet::new());
     for node in nodes {
-        for of in node.sessions()? {
+        for of in minikv_checks::sessions(&node.kv())? {
             there.extend(of.all.into_iter().map(|id| (of.group.0, id)));
             own.extend(of.own.map(|id| (of.group.0, id)));
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crc_fast::CrcAlgorithm;
-use minikv_node::PackRows;
+use minikv_checks::PackRows;
 use minikv_proto::drive::Label;
 use minikv_sim::SimDisk;
 use minikv_state::read::StoredPack;

@@ -57,7 +57,10 @@ async fn outcome(disk: &SimDisk, bucket: &Bucket) -> &'static str {
     if outcome != "absent" {
         kv.delete_snapshot(bucket.id, "s").await.unwrap();
     }
-    assert_eq!(world.node.snapshots_with_cuts().unwrap(), [].into());
+    assert_eq!(
+        minikv_checks::snapshots_with_cuts(&world.node.kv()).unwrap(),
+        [].into()
+    );
     kv.create_snapshot(bucket.id, Some("s")).await.unwrap();
     world.kill();
     outcome

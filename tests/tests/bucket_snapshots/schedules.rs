@@ -240,6 +240,9 @@ fn rotation_and_lifecycle_rules_remove_deleted_keys_completely() {
         assert_eq!(names(&kv, &bucket).await.len(), 3);
         assert_eq!(versions(&kv, &bucket).await.unwrap(), []);
         assert_eq!(kv.usage(&bucket).await.unwrap().bytes, 0);
-        assert_eq!(world.node.unsettled_storage(&[]).unwrap(), [""; 0]);
+        assert_eq!(
+            minikv_checks::unsettled_storage(&world.node.kv(), &[]).unwrap(),
+            [""; 0]
+        );
     });
 }

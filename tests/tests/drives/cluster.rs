@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minikv_base::env::clock;
 use minikv_base::ids::DriveId;
-use minikv_node::PackRows;
+use minikv_checks::PackRows;
 use minikv_node::drives::DriveCondition;
 use minikv_sim::{MountHealth, Poller, run};
 use minikv_tests::cluster::drive_audit::{compare, flush, restore_if_all_failed, settle};
@@ -52,9 +52,10 @@ fn failed_read_does_not_wait_for_its_own_hedged_read() {
         let cluster = packed(1).await;
         let (node, mut rows) = (cluster.node(1), PackRows::default());
         for node in 1..=3 {
-            cluster.node(node).collect_pack_rows(&mut rows).unwrap();
+            rows.collect(&cluster.node(node).kv()).unwrap();
         }
-        let (drives, mut pack) = (node.fragments(), rows.packs.remove(0));
+        let kv = node.kv();
+        let (drives, mut pack) = (&kv.router().drives, rows.packs.remove(0));
         let mut own_slot = 0;
         for (number, slot) in pack.row.slots.iter_mut().enumerate() {
             let file = slot.current.as_mut().unwrap();

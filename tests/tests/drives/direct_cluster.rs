@@ -6,9 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use minikv_base::env::clock;
 use minikv_base::ids::StageId;
+use minikv_checks::PackRows;
 use minikv_cluster::kv::{Conditions, KvError, NewContent, NewVersion};
 use minikv_node::drives::SchemeChoice;
-use minikv_node::{GatewayTokens, Node, PackRows};
+use minikv_node::{GatewayTokens, Node};
 use minikv_proto::append::Piece;
 use minikv_proto::drive::FragmentFile;
 use minikv_sim::{Scope, run};
@@ -167,7 +168,7 @@ fn gateway_cannot_append_without_the_lease() {
             .await
             .unwrap();
         let mut rows = PackRows::default();
-        (1..=3).for_each(|node| cluster.node(node).collect_pack_rows(&mut rows).unwrap());
+        (1..=3).for_each(|node| rows.collect(&cluster.node(node).kv()).unwrap());
         let (pack, ended) = (&rows.packs[0], rows.extents[0].run.stage);
         let files = || {
             cluster

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_base::env::clock;
+use minikv_checks::PackRows;
 use minikv_cluster::kv::{CreateBucket, KvError, Versioning};
 use minikv_drives::{PlannedChange, Scheme, SchemeChoice};
-use minikv_node::{ClusterError, PackRows};
+use minikv_node::ClusterError;
 use minikv_sim::{SimNet, run};
 use minikv_tests::Poller;
 use minikv_tests::client::TENANT;
@@ -122,7 +123,7 @@ impl Store {
         let (nodes, mut rows, mut files) = (&self.cluster.nodes, PackRows::default(), Vec::new());
         for node in nodes.intact() {
             if let Some(running) = nodes.running(node) {
-                running.collect_pack_rows(&mut rows).unwrap();
+                rows.collect(&running.kv()).unwrap();
             }
             for disk in nodes.drives(node, |drives| drives.disks()) {
                 files.extend(

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use minikv_base::env::clock;
 use minikv_base::ids::VShard;
+use minikv_checks::PackRows;
 use minikv_cluster::kv::{Bucket, Conditions, CreateBucket, KvError, VersionSelector, Versioning};
 use minikv_node::drives::{ErasureStatus, FlushMark};
-use minikv_node::{Node, NodeOptions, PackRows, StartError};
+use minikv_node::{Node, NodeOptions, StartError};
 use minikv_sim::{MountHealth, Scope, SimDisk, SimMounts};
 use minikv_tests::client::TENANT;
 use minikv_tests::cluster::drives::{empty_drive, path, small_packs};
@@ -219,7 +220,7 @@ impl Machine {
     /// Compares the drives with the rows.
     pub fn violations(&self, demands: PackDemands) -> Vec<String> {
         let mut rows = PackRows::default();
-        self.node.collect_pack_rows(&mut rows).unwrap();
+        rows.collect(&self.node.kv()).unwrap();
         let disks = self.disks.mounts().into_iter().map(|(_, disk)| (1, disk));
         packs::check(&rows, &disks.collect::<Vec<_>>(), demands)
     }

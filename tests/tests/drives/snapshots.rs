@@ -586,7 +586,10 @@ fn restore_after_a_power_cut_under_load_loses_only_the_last_seconds() {
                             .1,
                     )];
                 }
-                assert_eq!(machine.node.wrong_digests().unwrap(), [""; 0]);
+                assert_eq!(
+                    minikv_checks::wrong_digests(&machine.node.kv()).unwrap(),
+                    [""; 0]
+                );
                 if rng.percent(50) {
                     clock::sleep(3 * second).await;
                     machine.node.drives().purge().await.unwrap();

@@ -194,7 +194,9 @@ fn drained_node_can_be_removed() {
         until("its copies are gone", || world.node(2).members().is_empty()).await;
         // Readers on that node may finish first.
         until("nothing is left behind", || {
-            world.node(2).unsettled_storage(&[]).unwrap().is_empty()
+            minikv_checks::unsettled_storage(&world.node(2).kv(), &[])
+                .unwrap()
+                .is_empty()
         })
         .await;
         world.remove(1, 2, false).await.unwrap();

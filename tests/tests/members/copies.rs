@@ -63,7 +63,10 @@ fn frame_that_arrives_after_its_object_was_released_is_not_kept() {
             world.net.deliver(from, to, message);
         }
         clock::sleep(Duration::from_secs(1)).await;
-        assert_eq!(world.node(3).unsettled_storage(&[]).unwrap(), [""; 0]);
+        assert_eq!(
+            minikv_checks::unsettled_storage(&world.node(3).kv(), &[]).unwrap(),
+            [""; 0]
+        );
     });
 }
 

@@ -130,7 +130,12 @@ impl World {
                     got.unwrap_or_else(|error| panic!("value {value} on node {node}: {error}"));
                 assert_eq!(got, content(value), "value {value} on node {node}");
             }
-            assert_eq!(self.node(*node).damaged_contents().await.unwrap(), [""; 0]);
+            assert_eq!(
+                minikv_checks::damaged_contents(&self.node(*node).kv())
+                    .await
+                    .unwrap(),
+                [""; 0]
+            );
         }
     }
 
@@ -145,7 +150,9 @@ impl World {
             .until("storage has settled", || {
                 let loose: Vec<_> = nodes
                     .iter()
-                    .flat_map(|node| self.node(*node).unsettled_storage(&[]).unwrap())
+                    .flat_map(|node| {
+                        minikv_checks::unsettled_storage(&self.node(*node).kv(), &[]).unwrap()
+                    })
                     .collect();
                 if loose.is_empty() {
                     return Ok(());

@@ -263,6 +263,6 @@ fn answer(
 #[cfg(feature = "planted")]
 async fn unverified(group: &Group, item: LogItem) -> Option<Bytes> {
     let store = &group.replica.store;
-    let place = store.locations.get(&item).ok()??;
-    store.log.read_unverified(place).await.ok()
+    let location = store.locations.get(&item).ok()??;
+    store.log.read_unverified(location).await.ok()
 }

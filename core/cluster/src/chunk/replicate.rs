@@ -172,11 +172,11 @@ impl Replicator {
             Some(clock::sleep(timeout))
         };
         let began = clock::now();
-        let places = self.window.places(at, enough_of, patience).await;
+        let slots = self.window.slots(at, enough_of, patience).await;
         let waited = began.elapsed().as_nanos() as u64;
         self.waited.fetch_add(waited, Ordering::Relaxed);
-        if places.len() < self.membership.receivers().len() {
-            let sent_to: BTreeSet<NodeId> = places.iter().map(WindowSlot::node).collect();
+        if slots.len() < self.membership.receivers().len() {
+            let sent_to: BTreeSet<NodeId> = slots.iter().map(WindowSlot::node).collect();
             let members = self.membership.receivers().keys().copied().map(NodeId);
             let skipped = members.filter(|node| !sent_to.contains(node));
             skipped.for_each(|node| self.group.pressure.laggards.note_late(node));
@@ -188,16 +188,16 @@ impl Replicator {
         };
         let mut local = Some(local);
         let checksum = FrameChecksum::default();
-        let copies: FuturesUnordered<_> = places
+        let copies: FuturesUnordered<_> = slots
             .into_iter()
-            .map(|place| {
+            .map(|slot| {
                 let frame = Frame {
                     chunk,
                     frame: at.frame,
                     bytes: bytes.clone(),
                 };
-                let here = place.node() == self.group.replica.node;
-                self.copy(place, frame, checksum.clone(), local.take_if(|_| here))
+                let here = slot.node() == self.group.replica.node;
+                self.copy(slot, frame, checksum.clone(), local.take_if(|_| here))
             })
             .collect();
         let (here, membership) = (self.group.replica.node, self.membership.clone());
@@ -214,19 +214,19 @@ impl Replicator {
     /// client disconnects.
     fn copy(
         &self,
-        mut place: WindowSlot,
+        mut slot: WindowSlot,
         frame: Frame,
         checksum: FrameChecksum,
         local: Option<LocalCopy>,
     ) -> JoinHandle<(NodeId, Result<u64, WriteFrameError>)> {
-        let (group, node, ended) = (self.group.clone(), place.node(), self.ended.clone());
+        let (group, node, ended) = (self.group.clone(), slot.node(), self.ended.clone());
         task::spawn(async move {
             let stored = match local {
                 Some(LocalCopy::Synced(permit)) => {
                     receive::store_frame(&group, frame, permit).await
                 }
                 Some(LocalCopy::Deferred(permit)) => {
-                    receive::store_frame_deferred(&group, frame, Box::new((permit, place.detach())))
+                    receive::store_frame_deferred(&group, frame, Box::new((permit, slot.detach())))
                         .await
                 }
                 Some(LocalCopy::Skipped) => {
@@ -242,7 +242,7 @@ impl Replicator {
                     }
                 }
             };
-            place.answered(stored.as_ref().ok().copied());
+            slot.answered(stored.as_ref().ok().copied());
             (node, stored)
         })
     }

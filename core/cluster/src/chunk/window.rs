@@ -46,7 +46,7 @@ impl ReplicaWindow {
 pub(super) struct Window {
     lanes: Vec<ReplicaWindow>,
     /// Slots per replica.
-    places: usize,
+    slots: usize,
     tally: Mutex<Tally>,
     answered: Notify,
 }
@@ -60,17 +60,17 @@ pub(super) struct WindowSlot {
 }
 
 impl Window {
-    /// A window with `places` slots for each of these replicas.
-    pub(super) fn new(members: impl IntoIterator<Item = u64>, places: usize) -> Arc<Window> {
+    /// A window with `slots` slots for each of these replicas.
+    pub(super) fn new(members: impl IntoIterator<Item = u64>, slots: usize) -> Arc<Window> {
         let lane = |node| ReplicaWindow {
             node: NodeId(node),
-            room: Arc::new(Semaphore::new(places)),
+            room: Arc::new(Semaphore::new(slots)),
             is_behind: AtomicBool::default(),
             whole_from: AtomicU32::default(),
         };
         Arc::new(Window {
             lanes: members.into_iter().map(lane).collect(),
-            places,
+            slots,
             tally: Mutex::default(),
             answered: Notify::default(),
         })
@@ -80,7 +80,7 @@ impl Window {
     /// skipped if the others are `enough`. `patience` returns how long to wait for such a replica,
     /// or `None` not to wait. Its boolean argument is true if the replica's last copy failed or
     /// this body has already timed out waiting for that replica.
-    pub(super) async fn places<P: Future<Output = ()>>(
+    pub(super) async fn slots<P: Future<Output = ()>>(
         self: &Arc<Self>,
         at: FrameIndex,
         enough: impl Fn(&BTreeSet<u64>) -> bool,
@@ -122,13 +122,13 @@ impl Window {
         full.into_iter()
             .for_each(|number| self.lanes[number].note_missed(at));
         self.tally.lock().sent(at, taken.len());
-        let place = |(lane, room)| WindowSlot {
+        let slot = |(lane, room)| WindowSlot {
             window: self.clone(),
             lane,
             at,
             room: Some(room),
         };
-        taken.into_iter().map(place).collect()
+        taken.into_iter().map(slot).collect()
     }
 
     /// The `full` replicas of which another one must get this frame. `None`: all may be skipped.
@@ -165,7 +165,7 @@ impl Window {
     /// Waits until no frame occupies a slot.
     pub(super) async fn all_slots_free(&self) {
         for lane in &self.lanes {
-            drop(lane.room.acquire_many(self.places as u32).await);
+            drop(lane.room.acquire_many(self.slots as u32).await);
         }
     }
 
@@ -190,7 +190,7 @@ impl Window {
     /// The replicas with an outstanding response.
     pub(super) fn unanswered(&self) -> impl Iterator<Item = NodeId> {
         let lanes = self.lanes.iter();
-        let waits = lanes.filter(|lane| lane.room.available_permits() < self.places);
+        let waits = lanes.filter(|lane| lane.room.available_permits() < self.slots);
         waits.map(|lane| lane.node)
     }
 
@@ -272,18 +272,18 @@ mod interleaved {
         for chunk in 0..FRAMES {
             let enough = |nodes: &BTreeSet<u64>| nodes.len() >= 2;
             let patience = |_, is_behind: bool| (!is_behind).then(timeout);
-            let places = block_on(window.places(at(chunk), enough, patience));
-            assert!(places.len() >= 2, "a frame was sent to too few replicas");
+            let slots = block_on(window.slots(at(chunk), enough, patience));
+            assert!(slots.len() >= 2, "a frame was sent to too few replicas");
             let under_way = window.tally.lock().outstanding();
             assert!(
                 under_way <= PLACES * window.lanes.len(),
                 "{under_way} frames are in flight"
             );
-            for place in places {
-                sent.push((chunk, place.node().0));
+            for slot in slots {
+                sent.push((chunk, slot.node().0));
                 copies.push(thread::spawn(move || {
-                    let is_stored = is_stored(place.node().0, chunk);
-                    place.answered(is_stored.then_some(LIFE));
+                    let is_stored = is_stored(slot.node().0, chunk);
+                    slot.answered(is_stored.then_some(LIFE));
                 }));
             }
         }

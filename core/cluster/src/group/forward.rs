@@ -84,11 +84,11 @@ impl Group {
                     let why = format!("{} is not running here", self.id);
                     return Err(not_done(only_once, why));
                 }
-                let place = sequence.map(Sequence::command);
+                let numbered = sequence.map(Sequence::command);
                 let command = minikv_base::planted!(
                     "retry-without-session",
-                    place.filter(|_| only_once),
-                    place
+                    numbered.filter(|_| only_once),
+                    numbered
                 );
                 let attempt_began = clock::now();
                 let attempt = match (leader, &raft) {

@@ -45,15 +45,15 @@ pub async fn run(groups: std::sync::Arc<Registry>, interval: Duration, jobs: Job
     loop {
         let since = clock::now();
         clock::sleep(interval).await;
-        let told = groups.asked().into_iter().map(|group| async move {
+        let sent = groups.asked().into_iter().map(|group| async move {
             let (stages, pins) = group.memory.in_use(since);
             if stages.is_empty() && pins.is_empty() {
                 return Ok(());
             }
             report(&group, stages, pins, interval).await
         });
-        let told = futures::future::join_all(told).await;
-        job.report(told.into_iter().collect::<Result<(), JobError>>());
+        let sent = futures::future::join_all(sent).await;
+        job.report(sent.into_iter().collect::<Result<(), JobError>>());
     }
 }
 
@@ -132,16 +132,16 @@ fn names(stages: Option<&[StageId]>) -> Vec<row::StageName> {
 }
 
 /// On the leader: records what another node is using.
-pub fn for_peer(group: &Group, told: peer::Touch) -> peer::Touched {
+pub fn for_peer(group: &Group, touch: peer::Touch) -> peer::Touched {
     let stages = |names: &[row::StageName]| -> Vec<StageId> {
         let stages = names.iter().map(|name| StageId::of_row(Some(name)));
         stages.filter_map(Result::ok).collect()
     };
-    for stage in stages(&told.stages) {
+    for stage in stages(&touch.stages) {
         group.memory.touch(stage);
     }
-    for stage in stages(&told.pins) {
-        let time = Duration::from_millis(told.believe_ms.min(600_000));
+    for stage in stages(&touch.pins) {
+        let time = Duration::from_millis(touch.believe_ms.min(600_000));
         group.memory.pin_for(stage, time);
     }
     let raft = group.raft();

@@ -130,7 +130,6 @@ impl Kv {
     }
 
     /// Returns a handle whose writes record `origin` in the change feed (`KeyChange::origin`).
-    /// Takes effect from cluster version 7.
     pub fn with_origin(self, origin: Bytes) -> Kv {
         Kv { origin, ..self }
     }
@@ -163,8 +162,12 @@ impl Kv {
         self.recheck.as_ref().is_none_or(|may| may(changed))
     }
 
-    fn router(&self) -> &Arc<Router> {
+    pub fn router(&self) -> &Arc<Router> {
         &self.inner.router
+    }
+
+    pub fn local_store(&self) -> &LocalStore {
+        &self.inner.store
     }
 
     /// Unix time in milliseconds, from this node's clock or, if that is wrong, from the clocks of

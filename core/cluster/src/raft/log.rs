@@ -256,8 +256,8 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
-        let (told, saved) = oneshot::channel();
-        let ack = Box::new(move |settled| drop(told.send(settled)));
+        let (sender, saved) = oneshot::channel();
+        let ack = Box::new(move |settled| drop(sender.send(settled)));
         let queued = self.log().save_vote(self.group, encode_vote(vote), ack);
         queued.map_err(failed)?;
         saved.await.unwrap_or(Err(LogError::Closed)).map_err(failed)

@@ -476,8 +476,8 @@ async fn damaged_entries(group: &Group) -> Vec<u64> {
 pub async fn until_written(
     queue: impl FnOnce(Ack) -> Result<(), LogError>,
 ) -> Result<(), LogError> {
-    let (told, done) = oneshot::channel();
-    queue(Box::new(move |settled| drop(told.send(settled))))?;
+    let (sender, done) = oneshot::channel();
+    queue(Box::new(move |settled| drop(sender.send(settled))))?;
     done.await.unwrap_or(Err(LogError::Closed))
 }
 

@@ -444,11 +444,11 @@ impl Replica {
                 index,
                 term: id.term,
             };
-            if let Some(place) = log.location_of(payload)
-                && place.len > 0
-                && locations.get(&LogItem::Payload(payload))? != Some(place)
+            if let Some(location) = log.location_of(payload)
+                && location.len > 0
+                && locations.get(&LogItem::Payload(payload))? != Some(location)
             {
-                locations.void(place);
+                locations.void(location);
             }
         }
         Ok(())

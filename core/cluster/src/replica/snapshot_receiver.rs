@@ -226,11 +226,13 @@ async fn fetch_payloads(
         let ids: Vec<PayloadId> = batch.iter().map(|(id, _)| *id).collect();
         let written = replica.store.log.append_payloads(batch).await?;
         let deferred = received.payloads.len();
-        for (id, place) in ids.into_iter().zip(written.locations) {
+        for (id, location) in ids.into_iter().zip(written.locations) {
             if id.index > end {
-                locations.insert(&LogItem::Payload(id), place)?;
+                locations.insert(&LogItem::Payload(id), location)?;
             } else {
-                received.payloads.push((LogItem::Payload(id), Some(place)));
+                received
+                    .payloads
+                    .push((LogItem::Payload(id), Some(location)));
             }
         }
         if received.payloads.len() > deferred {

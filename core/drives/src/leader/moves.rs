@@ -71,7 +71,7 @@ impl Packer {
         } else {
             self.trailer_of(pack, topology).await?.1
         };
-        let place = wire::PlaceFragments {
+        let placed = wire::PlaceFragments {
             nonce: writing.nonce,
             moves: moves
                 .iter()
@@ -83,7 +83,7 @@ impl Packer {
             drives: domains_of(topology, pack),
             members: members_and_tolerance(group, topology)?.0,
         };
-        let Done::Stage(entry) = change(Change::Place(place)).await? else {
+        let Done::Stage(entry) = change(Change::Place(placed)).await? else {
             return Err(KvError::Unavailable(
                 "placing fragments returned no entry".to_owned(),
             ));

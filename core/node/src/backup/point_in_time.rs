@@ -50,11 +50,11 @@ impl Node {
     pub async fn begin_backup(&self) -> Result<BackupPoint, KvError> {
         let id = random::u64();
         let holders = self.holders(id).await?;
-        let moment = self.backup_point(id, &holders).await;
-        if moment.is_err() {
+        let point = self.backup_point(id, &holders).await;
+        if point.is_err() {
             self.end_backup(id).await;
         }
-        moment
+        point
     }
 
     /// Reads the backup's rows or data, about a MiB at a time.
@@ -148,9 +148,9 @@ impl Node {
     /// Sends a message to `nodes` and only logs failures. A node that misses the message ends its
     /// pause and its hold after a timeout.
     async fn broadcast(&self, nodes: Vec<NodeId>, id: u64, what: What) {
-        let told = nodes.into_iter();
-        let told = told.map(|node| self.ask_for_backup(node, id, what.clone()));
-        for error in join_all(told).await.into_iter().filter_map(Result::err) {
+        let requests = nodes.into_iter();
+        let requests = requests.map(|node| self.ask_for_backup(node, id, what.clone()));
+        for error in join_all(requests).await.into_iter().filter_map(Result::err) {
             tracing::debug!(%error, "failed to notify a node about a backup");
         }
     }

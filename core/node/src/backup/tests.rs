@@ -74,8 +74,11 @@ async fn filled(backup: Backup, disk: &SimDisk) -> Result<Restore, RestoreError>
 pub(crate) async fn restored(backup: Backup, disk: &SimDisk) -> Arc<Node> {
     filled(backup, disk).await.unwrap().finish().await.unwrap();
     let node = Node::start(disk.env(), options()).await.unwrap();
-    assert_eq!(node.wrong_digests().unwrap(), [""; 0]);
-    assert_eq!(node.damaged_contents().await.unwrap(), [""; 0]);
+    assert_eq!(minikv_checks::wrong_digests(&node.kv()).unwrap(), [""; 0]);
+    assert_eq!(
+        minikv_checks::damaged_contents(&node.kv()).await.unwrap(),
+        [""; 0]
+    );
     node
 }
 
@@ -199,7 +202,10 @@ fn backup_can_be_read_through_a_node_that_does_not_hold_it() {
         let copy = restored(read_all(nodes.node(3), moment).await, &disk(9)).await;
         assert_eq!(get(&copy.kv(), &bucket, "a").await, large);
         put(&copy.kv(), &bucket, "b", large.clone()).await;
-        assert_eq!(copy.unsettled_storage(&[]).unwrap(), [""; 0]);
+        assert_eq!(
+            minikv_checks::unsettled_storage(&copy.kv(), &[]).unwrap(),
+            [""; 0]
+        );
     });
 }
 
@@ -246,12 +252,15 @@ fn values_that_share_an_entry_are_copied_once_and_only_while_they_are_live() {
         assert_eq!(copied, 20 * 100);
         restore.finish().await.unwrap();
         let copy = Node::start(target.env(), options()).await.unwrap();
-        assert_eq!(copy.damaged_contents().await.unwrap(), [""; 0]);
+        assert_eq!(
+            minikv_checks::damaged_contents(&copy.kv()).await.unwrap(),
+            [""; 0]
+        );
         for key in 0..20 {
             assert_eq!(get(&copy.kv(), &bucket, &key.to_string()).await, value(key));
             put(&copy.kv(), &bucket, &key.to_string(), value(0)).await;
         }
-        assert_eq!(copy.wrong_digests().unwrap(), [""; 0]);
+        assert_eq!(minikv_checks::wrong_digests(&copy.kv()).unwrap(), [""; 0]);
     });
 }
 
@@ -296,7 +305,7 @@ fn value_that_two_pages_share_is_restored_once() {
         deleted.await.unwrap();
         clock::sleep(Duration::from_secs(120)).await;
         assert_eq!(get(&kv, &bucket, "a").await, "first");
-        assert_eq!(copy.wrong_digests().unwrap(), [""; 0]);
+        assert_eq!(minikv_checks::wrong_digests(&copy.kv()).unwrap(), [""; 0]);
     });
 }
 

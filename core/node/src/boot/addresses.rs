@@ -45,13 +45,13 @@ impl Addresses {
     }
 
     pub(crate) fn learn_all(&mut self, others: &Addresses) {
-        for (node, told) in &others.0 {
-            self.learn(*node, told.in_boot, &told.address);
+        for (node, known) in &others.0 {
+            self.learn(*node, known.in_boot, &known.address);
         }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        self.0.iter().map(|(node, told)| (*node, &*told.address))
+        self.0.iter().map(|(node, known)| (*node, &*known.address))
     }
 
     pub(crate) fn of_wire(rows: &[peer::KnownAddress]) -> Addresses {
@@ -63,10 +63,10 @@ impl Addresses {
     }
 
     pub(crate) fn to_wire(&self) -> Vec<peer::KnownAddress> {
-        let rows = self.0.iter().map(|(node, told)| peer::KnownAddress {
+        let rows = self.0.iter().map(|(node, known)| peer::KnownAddress {
             node: node.0,
-            boot: told.in_boot,
-            address: told.address.clone(),
+            boot: known.in_boot,
+            address: known.address.clone(),
         });
         rows.collect()
     }

@@ -297,11 +297,11 @@ impl BootExchange {
     pub(crate) async fn take_greeted(
         &self,
         from: NodeId,
-        told: &peer::Greeted,
+        greeted: &peer::Greeted,
     ) -> Result<(), ExchangeError> {
-        let run = boot_from_wire(told.number, &told.nonce)?;
+        let run = boot_from_wire(greeted.number, &greeted.nonce)?;
         let run = [(from, run)].into_iter().collect();
-        self.learn(from, run, &told.addresses).await
+        self.learn(from, run, &greeted.addresses).await
     }
 
     /// Makes the exchanges with peers report to `jobs`.

@@ -384,7 +384,7 @@ async fn carry_out(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<(), Hos
         survivors: plan.survivors.iter().copied().map(NodeId).collect(),
         next_node: plan.next_node,
     };
-    let tell = |node: u64, groups: Vec<peer::TakeOver>| {
+    let take_over_at = |node: u64, groups: Vec<peer::TakeOver>| {
         let asked = peer::GoOn {
             recovered: recovered.to_wire(),
             groups,
@@ -397,8 +397,11 @@ async fn carry_out(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<(), Hos
             answer.await.map(drop).map_err(HostError::from)
         }
     };
-    let told = plan.survivors.iter().map(|node| tell(*node, Vec::new()));
-    try_join_all(told).await?;
+    let sent = plan
+        .survivors
+        .iter()
+        .map(|node| take_over_at(*node, Vec::new()));
+    try_join_all(sent).await?;
 
     let (directory, data): (Vec<_>, Vec<_>) = plan
         .groups
@@ -416,7 +419,7 @@ async fn carry_out(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<(), Hos
                 next_node: plan.next_node,
                 groups: plan.groups.iter().map(left_on).collect(),
             };
-            tell(one.node, vec![take_over_with(one.group, entry)]).await?;
+            take_over_at(one.node, vec![take_over_with(one.group, entry)]).await?;
         }
         None => change_directory(host, plan).await?,
     }
@@ -426,7 +429,7 @@ async fn carry_out(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<(), Hos
             members: one.members.clone(),
             ..wire::GiveUpNodes::default()
         };
-        tell(one.node, vec![take_over_with(one.group, entry)])
+        take_over_at(one.node, vec![take_over_with(one.group, entry)])
     });
     try_join_all(taken).await?;
     tracing::warn!(
@@ -496,8 +499,8 @@ pub(crate) async fn go_on(host: &Arc<GroupHost>, asked: peer::GoOn) -> Result<()
     let recovered = Recovered::of_wire(asked.recovered.as_ref());
     // While this is held, no replica is added or removed, and no other attempt takes over a group.
     let _alone = host.listed.lock().await;
-    let told = boots(host)?.give_up(&recovered).await;
-    told.map_err(|error| HostError::NotRecovered(error.to_string()))?;
+    let sent = boots(host)?.give_up(&recovered).await;
+    sent.map_err(|error| HostError::NotRecovered(error.to_string()))?;
     let left = recovered.survivors.iter().map(|node| node.0).collect();
     for one in asked.groups {
         let group = u16::try_from(one.group).map(GroupId).ok();

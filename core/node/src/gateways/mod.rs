@@ -212,10 +212,10 @@ impl Gateways {
     }
 
     /// On a gateway: records the gateways that a node has reported.
-    fn take(&self, told: Vec<peer::Gateway>) {
+    fn take(&self, gateways: Vec<peer::Gateway>) {
         let at = clock::now();
         let mut heard = self.heard.lock();
-        for gateway in told {
+        for gateway in gateways {
             let greet = peer::Greet {
                 address: gateway.address,
                 newest: gateway.newest,
@@ -330,12 +330,12 @@ pub(super) async fn keep_greeting(
         gateways.note_response(to, answer.as_ref().err());
         let mut pause = RETRY_DELAY;
         match answer {
-            Ok(reply::What::Greeted(told)) if !told.refused.is_empty() => {
-                boots.exclude(told.refused);
+            Ok(reply::What::Greeted(greeted)) if !greeted.refused.is_empty() => {
+                boots.exclude(greeted.refused);
             }
-            Ok(reply::What::Greeted(mut told)) => {
-                gateways.take(std::mem::take(&mut told.gateways));
-                let taken = boots.take_greeted(to, &told).await;
+            Ok(reply::What::Greeted(mut greeted)) => {
+                gateways.take(std::mem::take(&mut greeted.gateways));
+                let taken = boots.take_greeted(to, &greeted).await;
                 report_exchange(&job, taken.as_ref().err());
                 match taken {
                     Ok(()) => pause = GREET_INTERVAL,

@@ -124,7 +124,7 @@ async fn restored_onto(backup: Backup, machine: &SimMounts, options: NodeOptions
         .unwrap();
     restore.finish().await.unwrap();
     let node = Node::start(machine.env(), options).await.unwrap();
-    assert_eq!(node.wrong_digests().unwrap(), [""; 0]);
+    assert_eq!(minikv_checks::wrong_digests(&node.kv()).unwrap(), [""; 0]);
     node
 }
 
@@ -151,7 +151,10 @@ fn backup_completes_although_its_pack_is_deleted() {
         // The copy has no drives.
         let copy = restored(backup, &simulated::disk(20)).await;
         read_all(&copy, &bucket).await;
-        assert_eq!(copy.unsettled_storage(&[]).unwrap(), [""; 0]);
+        assert_eq!(
+            minikv_checks::unsettled_storage(&copy.kv(), &[]).unwrap(),
+            [""; 0]
+        );
         wait_for(&node, |status| {
             status.packs == 0 && fragment_files(&machine) == 0
         })
@@ -276,7 +279,10 @@ fn store_that_is_larger_than_the_data_directory_is_restored_onto_drives() {
         let copy = restored_onto(backup, &machine, options).await;
         let status = wait_for(&copy, |_| true).await;
         assert_eq!((status.packed_bytes, status.loose_bytes), (24 * 700_000, 0));
-        assert_eq!(copy.unsettled_storage(&[]).unwrap(), [""; 0]);
+        assert_eq!(
+            minikv_checks::unsettled_storage(&copy.kv(), &[]).unwrap(),
+            [""; 0]
+        );
         for path in ["/mnt/d1", "/mnt/d4"] {
             machine.unmount(path).unwrap();
         }

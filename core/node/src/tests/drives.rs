@@ -197,7 +197,7 @@ fn three_nodes_spread_packs_so_that_one_may_fail() {
         clock::sleep(Duration::from_secs(5)).await;
         for node in 1..=3 {
             assert_eq!(
-                nodes.node(node).unsettled_storage(&[]).unwrap(),
+                minikv_checks::unsettled_storage(&nodes.node(node).kv(), &[]).unwrap(),
                 Vec::<String>::new()
             );
             read_all(nodes.node(node), &bucket).await;

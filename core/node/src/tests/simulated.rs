@@ -474,7 +474,10 @@ fn unreferenced_payload_copy_is_not_kept() {
         let locations = &node.store.locations;
         assert_eq!(locations.get(&LogItem::Payload(unnamed)).unwrap(), None);
         assert!(locations.get(&named).unwrap().is_some());
-        assert_eq!(node.unsettled_storage(&[]).unwrap(), Vec::<String>::new());
+        assert_eq!(
+            minikv_checks::unsettled_storage(&node.kv(), &[]).unwrap(),
+            Vec::<String>::new()
+        );
         node.shutdown(Duration::from_secs(5)).await;
     });
 }

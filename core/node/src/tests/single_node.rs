@@ -393,7 +393,7 @@ async fn bucket_is_deleted_with_its_open_uploads() {
     assert!(uploads.items.is_empty(), "{:?}", uploads.items);
     node.sweep_now().await.unwrap();
     assert_eq!(kv.usage(&bucket).await.unwrap(), Default::default());
-    assert_eq!(node.unfinished_work().unwrap(), [""; 0]);
+    assert_eq!(minikv_checks::unfinished_work(&node.kv()).unwrap(), [""; 0]);
     drop(kv);
     stop(node).await;
 }

@@ -24,12 +24,12 @@ impl ApplyContext<'_> {
         &mut self,
         vshard: VShard,
         id: PackId,
-        place: &wire::PlaceFragments,
+        placed: &wire::PlaceFragments,
     ) -> Result<Done, Stop> {
         let mut pack = self.sealed_pack(vshard, id)?;
         self.require_closed(vshard, id)?;
         let mut pending = pack.row.slots.iter().filter_map(|slot| slot.pending);
-        if let Some(same) = pending.find(|pending| pending.nonce == place.nonce) {
+        if let Some(same) = pending.find(|pending| pending.nonce == placed.nonce) {
             let (incarnation, index) = (same.incarnation, same.index);
             return Ok(Done::Stage(minikv_base::ids::StageId {
                 incarnation,
@@ -42,36 +42,36 @@ impl ApplyContext<'_> {
             .slots
             .iter()
             .map(|slot| slot.current.map_or(0, |at| at.drive));
-        if !current.eq(place.drives.iter().map(|at| at.drive)) {
+        if !current.eq(placed.drives.iter().map(|at| at.drive)) {
             return Err(TryAgain::StalePlacement.into());
         }
         pack.row
             .slots
             .iter_mut()
             .for_each(|slot| slot.pending = None);
-        let mut after = place.drives.clone();
-        for one in &place.moves {
+        let mut after = placed.drives.clone();
+        for one in &placed.moves {
             let to = one.to.as_ref().ok_or(Malformed("no drive"))?;
             let slot = pack
                 .row
                 .slots
                 .get_mut(one.slot as usize)
                 .ok_or(Malformed("slot"))?;
-            slot.pending = Some(self.new_placement(to.drive, place.nonce)?);
+            slot.pending = Some(self.new_placement(to.drive, placed.nonce)?);
             after[one.slot as usize] = to.clone();
         }
         let is_shared = |one: &wire::FragmentMove| {
             let drive = after[one.slot as usize].drive;
             after.iter().filter(|other| other.drive == drive).count() > 1
         };
-        if place.moves.iter().any(is_shared) {
+        if placed.moves.iter().any(is_shared) {
             return Err(unsupported("two fragments of a pack on one drive"));
         }
         let parity = of_row(PackLayout::of_row(pack.row.layout.as_ref()))?
             .scheme
             .parity();
-        let before = Tolerance::of_pack(&place.drives, parity);
-        let needed = self.needed_tolerance(&place.members)?;
+        let before = Tolerance::of_pack(&placed.drives, parity);
+        let needed = self.needed_tolerance(&placed.members)?;
         let is_spread = Tolerance::of_pack(&after, parity).covers(needed.lower(before));
         if !is_spread {
             return Err(TryAgain::StalePlacement.into());

@@ -223,8 +223,8 @@ pub struct PackedRun {
 impl PackedRun {
     fn appended(&self) -> Option<AppendedRun> {
         let RunExtent { run, offset, .. } = &self.extent;
-        let place = || AppendedRun::at_offset(&self.pack.layout, *offset, run.len);
-        self.pack.is_appended().then(place)
+        let locate = || AppendedRun::at_offset(&self.pack.layout, *offset, run.len);
+        self.pack.is_appended().then(locate)
     }
 
     /// Whether the pack is long enough to hold the run.

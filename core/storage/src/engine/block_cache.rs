@@ -77,7 +77,7 @@ struct Slot {
 
 #[derive(Default)]
 struct Shard {
-    places: HashMap<Key, usize, BuildHasherDefault<Mix>>,
+    positions: HashMap<Key, usize, BuildHasherDefault<Mix>>,
     slots: Vec<Option<Slot>>,
     free: Vec<usize>,
     hand: usize,
@@ -88,7 +88,7 @@ impl Shard {
     fn drop_slot(&mut self, at: usize) {
         if let Some(slot) = self.slots[at].take() {
             self.bytes -= slot.block.bytes();
-            self.places.remove(&slot.key);
+            self.positions.remove(&slot.key);
             self.free.push(at);
         }
     }
@@ -180,9 +180,9 @@ impl BlockCache {
     pub fn get(&self, file: FileId, at: u64) -> Option<CachedBlock> {
         let key = (file.0, at);
         let mut shard = self.shard(key).lock();
-        let place = shard.places.get(&key).copied();
-        let found = place
-            .and_then(|place| shard.slots[place].as_mut())
+        let position = shard.positions.get(&key).copied();
+        let found = position
+            .and_then(|position| shard.slots[position].as_mut())
             .map(|slot| {
                 slot.used = true;
                 slot.block.clone()
@@ -204,7 +204,7 @@ impl BlockCache {
             return;
         }
         let mut shard = self.shard(key).lock();
-        if shard.places.contains_key(&key) {
+        if shard.positions.contains_key(&key) {
             return;
         }
         shard.make_room(bytes, self.shard_capacity);
@@ -214,17 +214,17 @@ impl BlockCache {
             block,
             used: false,
         });
-        let place = match shard.free.pop() {
-            Some(place) => {
-                shard.slots[place] = slot;
-                place
+        let position = match shard.free.pop() {
+            Some(position) => {
+                shard.slots[position] = slot;
+                position
             }
             None => {
                 shard.slots.push(slot);
                 shard.slots.len() - 1
             }
         };
-        shard.places.insert(key, place);
+        shard.positions.insert(key, position);
     }
 
     /// Removes the blocks of an SSTable.

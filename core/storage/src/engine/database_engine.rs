@@ -195,29 +195,29 @@ impl<D: Database> Inner<D> {
     fn freeze(&self) -> FreezePoint {
         let _guard = self.writing.lock();
         let mut state = self.state.write();
-        let moment = state.overlay.freeze();
+        let freeze = state.overlay.freeze();
         let ended = std::mem::take(&mut state.read_epoch);
         state
             .past_epochs
-            .push((moment.number, Arc::downgrade(&ended)));
-        moment
+            .push((freeze.number, Arc::downgrade(&ended)));
+        freeze
     }
 
     async fn checkpoint(
         &self,
-        moment: FreezePoint,
+        freeze: FreezePoint,
         before: Option<BeforeDurable>,
     ) -> Result<CheckpointInfo, EngineError> {
         let mut covered = self.covered.lock().await;
-        if *covered >= moment.number {
+        if *covered >= freeze.number {
             return Ok(self.store.set().info());
         }
         if let Some(before) = before {
             before().await?;
         }
         self.follow_merges(*covered)?;
-        let layers = self.state.read().overlay.layers_up_to(moment.number);
-        let fresh = layers.iter().filter(|layer| layer.moment > *covered);
+        let layers = self.state.read().overlay.layers_up_to(freeze.number);
+        let fresh = layers.iter().filter(|layer| layer.freeze > *covered);
         let sources = fresh.map(|layer| MergeSource::Tree(layer.tree.seek(&[])));
         let below = !self.store.set().sstables().is_empty();
         let mut rows = MergeIterator::new(sources.collect(), &[], below);
@@ -225,17 +225,17 @@ impl<D: Database> Inner<D> {
         drop(rows);
         let set = self.store.set();
         let known = set.manifest();
-        if sstable.is_some() || known.applied != moment.applied || known.digest != moment.digest {
+        if sstable.is_some() || known.applied != freeze.applied || known.digest != freeze.digest {
             let change = |manifest: &mut EngineManifest| {
                 manifest.sstables.splice(0..0, sstable);
-                manifest.applied = moment.applied;
-                manifest.digest = moment.digest;
+                manifest.applied = freeze.applied;
+                manifest.digest = freeze.digest;
             };
             self.store.switch(change, SstableStore::publish).await?;
         }
-        *covered = moment.number;
+        *covered = freeze.number;
         drop(layers);
-        self.move_to_table(moment.number)?;
+        self.move_to_table(freeze.number)?;
         self.merger.ask(&self.store);
         Ok(self.store.set().info())
     }
@@ -265,7 +265,7 @@ impl<D: Database> Inner<D> {
             if state
                 .past_epochs
                 .iter()
-                .any(|(moment, _)| *moment <= covered)
+                .any(|(freeze, _)| *freeze <= covered)
             {
                 return Ok(());
             }
@@ -299,9 +299,9 @@ impl<D: Database> Inner<D> {
             let table = table_directory::create_next(&self.database, &set).map(Arc::new);
             let _guard = self.writing.lock();
             let mut state = self.state.write();
-            *covered = state.overlay.moments;
+            *covered = state.overlay.freezes;
             let overlay = Overlay {
-                moments: state.overlay.moments,
+                freezes: state.overlay.freezes,
                 ..empty_overlay(&set)
             };
             let old = State {
@@ -356,9 +356,9 @@ impl<D: Database> Engine for DatabaseEngine<D> {
         &self,
         before: Option<BeforeDurable>,
     ) -> BoxFuture<'static, Result<CheckpointInfo, EngineError>> {
-        let (inner, moment) = (self.0.clone(), self.0.freeze());
+        let (inner, freeze) = (self.0.clone(), self.0.freeze());
         on_env_thread("checkpoint", async move {
-            inner.checkpoint(moment, before).await
+            inner.checkpoint(freeze, before).await
         })
     }
 

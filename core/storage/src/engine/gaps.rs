@@ -165,8 +165,8 @@ impl Gaps {
 
 /// The engine, as the receiver of the gaps that scans find.
 pub(super) trait GapSink: Send + Sync {
-    /// `gap` has no rows in a view whose newest freeze has the number `moment`.
-    fn report(&self, gap: Gap<'_>, moment: u64);
+    /// `gap` has no rows in a view whose newest freeze has the number `freeze`.
+    fn report(&self, gap: Gap<'_>, freeze: u64);
 }
 
 /// The gaps of one view, and where its scans report new ones.
@@ -175,13 +175,13 @@ pub(super) struct ViewGaps {
     pub known: Gaps,
     pub sink: Weak<dyn GapSink>,
     /// The number of the view's newest freeze.
-    pub moment: u64,
+    pub freeze: u64,
 }
 
 impl ViewGaps {
     pub fn report(&self, gap: Gap<'_>) {
         if let Some(sink) = self.sink.upgrade() {
-            sink.report(gap, self.moment);
+            sink.report(gap, self.freeze);
         }
     }
 }

@@ -43,7 +43,7 @@ struct State {
     rows: Tree,
     applied: Option<Bytes>,
     digest: u128,
-    moments: u64,
+    freezes: u64,
     /// Bytes changed since the last checkpoint began.
     changed: usize,
 }
@@ -92,7 +92,7 @@ impl Inner {
         before: Option<BeforeDurable>,
     ) -> Result<CheckpointInfo, EngineError> {
         let mut covered = self.covered.lock().await;
-        if *covered >= at.moments {
+        if *covered >= at.freezes {
             return Ok(self.store.set().info());
         }
         if let Some(before) = before {
@@ -115,7 +115,7 @@ impl Inner {
             };
             self.store.switch(change, SstableStore::publish).await?;
         }
-        *covered = at.moments;
+        *covered = at.freezes;
         Ok(self.store.set().info())
     }
 
@@ -124,9 +124,9 @@ impl Inner {
         self.store.install(prepared, SstableStore::publish).await?;
         let loaded = load(&self.store.set())?;
         let mut state = self.state.write();
-        *covered = state.moments;
+        *covered = state.freezes;
         *state = State {
-            moments: state.moments,
+            freezes: state.freezes,
             ..loaded
         };
         drop(state);
@@ -231,7 +231,7 @@ impl Engine for Memory {
         before: Option<BeforeDurable>,
     ) -> BoxFuture<'static, Result<CheckpointInfo, EngineError>> {
         let mut state = self.0.state.write();
-        state.moments += 1;
+        state.freezes += 1;
         state.changed = 0;
         let (inner, at) = (self.0.clone(), state.clone());
         drop(state);

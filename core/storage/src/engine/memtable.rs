@@ -4,7 +4,7 @@
 //! Always true:
 //! * a frozen layer never changes, and is dropped once a durable checkpoint holds it;
 //! * the mark and digest are those of the newest batch, and change together with its rows;
-//! * a freeze (`moment`) happens between two batches, and freezes are numbered in ascending order.
+//! * a freeze (`freeze`) happens between two batches, and freezes are numbered in ascending order.
 //!   A layer has the number of the freeze that created it.
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::tree::Tree;
 
 /// Rows and tombstones that a checkpoint writes out.
 pub struct Layer {
-    pub moment: u64,
+    pub freeze: u64,
     pub tree: Tree,
 }
 
@@ -31,7 +31,7 @@ pub struct Overlay {
     pub applied: Option<Bytes>,
     pub digest: u128,
     /// The number of the newest freeze.
-    pub moments: u64,
+    pub freezes: u64,
 }
 
 /// The state that a checkpoint records in addition to the rows.
@@ -72,40 +72,40 @@ impl Overlay {
 
     /// Freezes everything written so far and returns the freeze point.
     pub fn freeze(&mut self) -> FreezePoint {
-        self.moments += 1;
+        self.freezes += 1;
         if !self.newest.is_empty() {
             let tree = std::mem::take(&mut self.newest);
             self.frozen.insert(
                 0,
                 Arc::new(Layer {
-                    moment: self.moments,
+                    freeze: self.freezes,
                     tree,
                 }),
             );
         }
         FreezePoint {
-            number: self.moments,
+            number: self.freezes,
             applied: self.applied.clone(),
             digest: self.digest,
         }
     }
 
     /// The layers up to the given freeze, newest first.
-    pub(crate) fn layers_up_to(&self, moment: u64) -> Vec<Arc<Layer>> {
+    pub(crate) fn layers_up_to(&self, freeze: u64) -> Vec<Arc<Layer>> {
         self.frozen
             .iter()
-            .filter(|layer| layer.moment <= moment)
+            .filter(|layer| layer.freeze <= freeze)
             .cloned()
             .collect()
     }
 
     /// Removes the layers up to the given freeze. Returns them so that their memory is freed
     /// outside any lock.
-    pub(crate) fn drop_layers(&mut self, moment: u64) -> Vec<Arc<Layer>> {
+    pub(crate) fn drop_layers(&mut self, freeze: u64) -> Vec<Arc<Layer>> {
         let at = self
             .frozen
             .iter()
-            .position(|layer| layer.moment <= moment)
+            .position(|layer| layer.freeze <= freeze)
             .unwrap_or(self.frozen.len());
         self.frozen.split_off(at)
     }

@@ -74,7 +74,7 @@ struct Recent {
 impl Recent {
     fn new(overlay: Overlay) -> Recent {
         Recent {
-            complete_since: overlay.moments,
+            complete_since: overlay.freezes,
             overlay,
             gaps: Gaps::default(),
         }
@@ -84,7 +84,7 @@ impl Recent {
         ViewGaps {
             known: self.gaps.clone(),
             sink,
-            moment: self.overlay.moments,
+            freeze: self.overlay.freezes,
         }
     }
 }
@@ -92,9 +92,9 @@ impl Recent {
 impl GapSink for Inner {
     /// Rows may have been written into the gap since the view was taken. The gap is kept only if
     /// all of those are still in the memtable, and can thus be excluded.
-    fn report(&self, gap: Gap<'_>, moment: u64) {
+    fn report(&self, gap: Gap<'_>, freeze: u64) {
         let mut recent = self.recent.write();
-        if moment < recent.complete_since {
+        if freeze < recent.complete_since {
             return;
         }
         let mut sources = Vec::new();
@@ -217,17 +217,17 @@ impl Inner {
 
     async fn checkpoint(
         &self,
-        moment: FreezePoint,
+        freeze: FreezePoint,
         before: Option<BeforeDurable>,
     ) -> Result<CheckpointInfo, EngineError> {
         let mut covered = self.covered.lock().await;
-        if *covered >= moment.number {
+        if *covered >= freeze.number {
             return Ok(self.store.set().info());
         }
         if let Some(before) = before {
             before().await?;
         }
-        let layers = self.recent.read().overlay.layers_up_to(moment.number);
+        let layers = self.recent.read().overlay.layers_up_to(freeze.number);
         let sources = layers
             .iter()
             .map(|layer| MergeSource::Tree(layer.tree.seek(&[])))
@@ -240,25 +240,25 @@ impl Inner {
             .await?;
         let set = self.store.set();
         let known = set.manifest();
-        if sstable.is_some() || known.applied != moment.applied || known.digest != moment.digest {
+        if sstable.is_some() || known.applied != freeze.applied || known.digest != freeze.digest {
             let change = |manifest: &mut super::manifest::EngineManifest| {
                 manifest.sstables.splice(0..0, sstable);
-                manifest.applied = moment.applied;
-                manifest.digest = moment.digest;
+                manifest.applied = freeze.applied;
+                manifest.digest = freeze.digest;
             };
             self.store.switch(change, SstableStore::publish).await?;
         }
-        *covered = moment.number;
-        let gone = self.drop_layers(moment.number);
+        *covered = freeze.number;
+        let gone = self.drop_layers(freeze.number);
         drop(gone);
         self.merger.ask(&self.store);
         Ok(self.store.set().info())
     }
 
-    fn drop_layers(&self, moment: u64) -> Vec<Arc<super::memtable::Layer>> {
+    fn drop_layers(&self, freeze: u64) -> Vec<Arc<super::memtable::Layer>> {
         let mut recent = self.recent.write();
-        recent.complete_since = moment;
-        let gone = recent.overlay.drop_layers(moment);
+        recent.complete_since = freeze;
+        let gone = recent.overlay.drop_layers(freeze);
         self.budget.set(recent.overlay.bytes());
         gone
     }
@@ -271,13 +271,13 @@ impl Inner {
             let mut recent = self.recent.write();
             // A checkpoint that was captured before the install must not overwrite the installed
             // rows' mark with its older mark.
-            *covered = recent.overlay.moments;
+            *covered = recent.overlay.freezes;
             minikv_base::planted!("install-keeps-old-overlay" => return keep_old_overlay(&mut recent.overlay, slot, set));
             let new = Overlay {
                 applied: set.manifest().applied.clone(),
                 digest: set.manifest().digest,
                 // Counts as a freeze, so that earlier views cannot report gaps.
-                moments: recent.overlay.moments + 1,
+                freezes: recent.overlay.freezes + 1,
                 ..Overlay::default()
             };
             replaced = Some(std::mem::replace(&mut *recent, Recent::new(new)));
@@ -412,9 +412,9 @@ impl Engine for Native {
         &self,
         before: Option<BeforeDurable>,
     ) -> BoxFuture<'static, Result<CheckpointInfo, EngineError>> {
-        let (inner, moment) = (self.0.clone(), self.0.freeze());
+        let (inner, freeze) = (self.0.clone(), self.0.freeze());
         on_env_thread("checkpoint", async move {
-            inner.checkpoint(moment, before).await
+            inner.checkpoint(freeze, before).await
         })
     }
 

@@ -387,9 +387,15 @@ impl Sstable {
         true
     }
 
-    pub(super) fn place(&self, place: &[u8]) -> Result<(u64, usize), EngineError> {
+    pub(super) fn block_location(
+        &self,
+        block_location: &[u8],
+    ) -> Result<(u64, usize), EngineError> {
         let mut at = 0;
-        match (take_varint(place, &mut at), take_varint(place, &mut at)) {
+        match (
+            take_varint(block_location, &mut at),
+            take_varint(block_location, &mut at),
+        ) {
             (Some(offset), Some(len)) => Ok((offset, len as usize)),
             _ => Err(self.damage("a block location in the index is truncated")),
         }
@@ -408,10 +414,10 @@ impl Sstable {
             return Ok(None);
         }
         let index = self.index(part, true)?;
-        let Some(place) = index.at_or_after(key).map_err(|bad| self.bad(bad))? else {
+        let Some(block_location) = index.at_or_after(key).map_err(|bad| self.bad(bad))? else {
             return Ok(None);
         };
-        let (at, len) = self.place(&index.slice(place))?;
+        let (at, len) = self.block_location(&index.slice(block_location))?;
         let data = self.rows(BlockKind::Data, at, len, true)?;
         let found = data.find(key).map_err(|bad| self.bad(bad))?;
         Ok(found.map(|row| row.map(|row| data.slice(row))))

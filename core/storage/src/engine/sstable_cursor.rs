@@ -120,10 +120,10 @@ impl SstableCursor {
     }
 
     fn enter_data(&mut self) -> Result<bool, EngineError> {
-        let Some(place) = self.index.row() else {
+        let Some(block_location) = self.index.row() else {
             return Ok(false);
         };
-        let (at, len) = self.sstable.place(place)?;
+        let (at, len) = self.sstable.block_location(block_location)?;
         self.data
             .enter(self.sstable.rows(BlockKind::Data, at, len, self.keep)?);
         Ok(true)

@@ -175,10 +175,10 @@ impl SstableWriter {
     }
 
     fn index_block(&mut self, key: &[u8], at: u64, len: usize) {
-        let mut place = Vec::with_capacity(12);
-        put_varint(&mut place, at);
-        put_varint(&mut place, len as u64);
-        self.index.add(key, Some(&place));
+        let mut block_location = Vec::with_capacity(12);
+        put_varint(&mut block_location, at);
+        put_varint(&mut block_location, len as u64);
+        self.index.add(key, Some(&block_location));
     }
 
     fn close_part(&mut self) {

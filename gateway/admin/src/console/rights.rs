@@ -33,28 +33,28 @@ struct Rights {
 
 pub async fn rights(
     State(state): State<HttpState>,
-    Query(place): Query<RightsQuery>,
+    Query(query): Query<RightsQuery>,
     parts: Parts,
 ) -> Response {
     let caller = match session::caller(&state, &parts).await {
         Ok(caller) => caller,
         Err(refusal) => return session::refused(refusal),
     };
-    match find(&state.operations, &caller, place).await {
+    match find(&state.operations, &caller, query).await {
         Ok(rights) => Json(rights).into_response(),
         Err(error) => quotas::refused(&error),
     }
 }
 
-async fn find(ctx: &OpContext, caller: &Caller, place: RightsQuery) -> Result<Rights, OpError> {
+async fn find(ctx: &OpContext, caller: &Caller, query: RightsQuery) -> Result<Rights, OpError> {
     // A placeholder key that represents the objects under the prefix.
-    let object = format!("{}object", place.prefix);
-    let bucket = BucketRef::named(place.bucket);
+    let object = format!("{}object", query.prefix);
+    let bucket = BucketRef::named(query.bucket);
     let actions = ops::allowed_actions(ctx, caller, &bucket, &object).await?;
     let folders = if actions.contains(&Action::ListBucket) {
         Vec::new()
     } else {
-        ops::usable_folders(ctx, caller, &bucket.name, &place.prefix).await?
+        ops::usable_folders(ctx, caller, &bucket.name, &query.prefix).await?
     };
     Ok(Rights {
         can: actions.into_iter().map(Action::name).collect(),

@@ -61,7 +61,7 @@ struct Signed {
 #[derive(Deserialize)]
 #[serde(untagged)]
 pub enum PresignRequests {
-    GetManyResponse(Vec<PresignRequest>),
+    Many(Vec<PresignRequest>),
     One(PresignRequest),
 }
 
@@ -77,10 +77,10 @@ pub async fn sign(
         PresignRequests::One(one) => Ok(signed(&state, &parts, &caller, &one, SECONDS)
             .await?
             .into_response()),
-        PresignRequests::GetManyResponse(all) if all.len() > MAX_REQUESTS => Err(invalid(
-            &format!("at most {MAX_REQUESTS} requests can be signed at a time"),
-        )),
-        PresignRequests::GetManyResponse(all) => {
+        PresignRequests::Many(all) if all.len() > MAX_REQUESTS => Err(invalid(&format!(
+            "at most {MAX_REQUESTS} requests can be signed at a time"
+        ))),
+        PresignRequests::Many(all) => {
             let mut urls = Vec::with_capacity(all.len());
             for one in &all {
                 urls.push(signed(&state, &parts, &caller, one, SECONDS).await?.0);

@@ -166,8 +166,8 @@ impl Operation {
         for name in template(path).split('{').skip(1) {
             let name = name.split('}').next().unwrap_or_default();
             let mut path_parameters = self.path_parameters.iter().flatten();
-            let place = path_parameters.find(|(place, _)| *place == name);
-            let schema = match place {
+            let known = path_parameters.find(|(own, _)| *own == name);
+            let schema = match known {
                 Some((_, schema)) => schema(requests).to_value(),
                 None => json!({ "type": "string", "minLength": 1 }),
             };
@@ -298,8 +298,8 @@ fn template(path: &str) -> String {
     path.replace("{*", "{")
 }
 
-fn parameter(place: &str, name: &str, required: bool, schema: Value) -> Value {
-    json!({ "name": name, "in": place, "required": required, "schema": bounded(schema) })
+fn parameter(location: &str, name: &str, required: bool, schema: Value) -> Value {
+    json!({ "name": name, "in": location, "required": required, "schema": bounded(schema) })
 }
 
 /// Adds the maximum of an integer type, which schemars omits for 32 and 64 bits.

@@ -163,7 +163,7 @@ pub async fn name(client: &CliClient) -> Result<String, Failure> {
 pub async fn full_name(client: &CliClient, bucket: &str) -> Result<String, Failure> {
     let namespace = match find(client).await {
         Ok(found) => found.namespace,
-        Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
+        Err(failure) if failure.is_server_failure() => return Err(failure),
         // An anonymous caller, another product, or a proxy that hides this path.
         Err(_) => None,
     };

@@ -66,7 +66,7 @@ pub(crate) async fn identify(client: &CliClient) -> Result<String, Failure> {
     let call = ClientCall::new(Method::GET).path("/_minikv/livez");
     let tag = match client.send(call).await {
         Ok((mut headers, _)) => headers.remove(STORE_HEADER),
-        Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
+        Err(failure) if failure.is_server_failure() => return Err(failure),
         // Another product, or a proxy that hides this path.
         Err(_) => None,
     };

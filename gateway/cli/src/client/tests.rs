@@ -210,3 +210,19 @@ fn any_key_can_be_encoded_in_a_uri() {
         "/b/a%20b/%C3%A4%2B%25%3F%23?prefix=x%20y%26z&uploads="
     );
 }
+
+/// Otherwise an export would take the bucket for that of another tenant, or of another store.
+#[tokio::test]
+async fn internal_error_is_not_taken_for_a_server_without_namespaces() {
+    let failed = (500, "<Error><Code>InternalError</Code></Error>");
+    let (failing, _, _stopper) = server(&[failed; 100]).await;
+    let (name, store) = tokio::join!(
+        default_bucket::full_name(&failing, "docs"),
+        presence::identify(&failing)
+    );
+    assert!(name.is_err() && store.is_err(), "{name:?} {store:?}");
+
+    let (other_product, _, _stopper) = server(&[(404, "")]).await;
+    let name = default_bucket::full_name(&other_product, "docs").await;
+    assert_eq!(name.unwrap(), "docs");
+}

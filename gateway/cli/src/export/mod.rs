@@ -187,9 +187,9 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
     let from = strip_scheme(&args.from).unwrap_or(&args.from);
     let (bucket, prefix) = from.split_once('/').unwrap_or((from, ""));
     let (done, backup) = match &args.backup {
-        Some(place) => {
+        Some(backup) => {
             let reader =
-                BackupReader::open(place, &args.bucket, args.name.as_deref(), output).await?;
+                BackupReader::open(backup, &args.bucket, args.name.as_deref(), output).await?;
             let export = BackupExport::new(&reader, bucket, output).await?;
             let store = presence::store_name(reader.cluster()?);
             let destination = dir.map(|dir| Destination::new(dir, &store, bucket, args.overwrite));
@@ -440,8 +440,8 @@ async fn write(
     fill: impl AsyncFnOnce(&mut File) -> Result<(), Failure>,
 ) -> Result<bool, Failure> {
     let cannot = |cause| Failure::io("cannot write its file", &cause);
-    let place = || file_names::create_parents(&to.dir, &object.key).map_err(cannot);
-    let path = place()?;
+    let prepare_path = || file_names::create_parents(&to.dir, &object.key).map_err(cannot);
+    let path = prepare_path()?;
     if fs::metadata(&path).is_ok_and(|file| is_current(&file, object)) {
         to.mark(&path);
         bar.inc(object.size);
@@ -455,7 +455,7 @@ async fn write(
         .map_err(cannot)?;
     // Another object may have created a directory with this name in the meantime. Nothing can
     // interleave from here on.
-    let path = place()?;
+    let path = prepare_path()?;
     partial.finish(&path).map_err(cannot)?;
     to.mark(&path);
     Ok(true)

@@ -59,7 +59,7 @@ impl Transfer<'_> {
     /// Returns the sizes of the object's parts, or `None` if the source does not reveal them.
     pub(crate) async fn part_sizes(
         &self,
-        place: ImportedVersion<'_>,
+        imported: ImportedVersion<'_>,
         count: u64,
         total: u64,
     ) -> Result<Option<Vec<u64>>, Failure> {
@@ -67,15 +67,18 @@ impl Transfer<'_> {
             return Ok(Some(vec![total]));
         }
         let mut probed = Layout::new(count, total);
-        let has_numbers = self.probe(place, 1..=count, &mut probed).await?;
+        let has_numbers = self.probe(imported, 1..=count, &mut probed).await?;
         if let Some(sizes) = probed.complete() {
             return Ok(Some(sizes));
         }
-        if let Some(sizes) = self.listed_sizes(place, Layout::new(count, total)).await? {
+        if let Some(sizes) = self
+            .listed_sizes(imported, Layout::new(count, total))
+            .await?
+        {
             return Ok(Some(sizes));
         }
         if has_numbers {
-            self.probe(place, count + 1..=MAX_PARTS, &mut probed)
+            self.probe(imported, count + 1..=MAX_PARTS, &mut probed)
                 .await?;
         }
         Ok(probed.complete())
@@ -84,12 +87,12 @@ impl Transfer<'_> {
     /// Sends HEAD for these part numbers until the layout is full. Returns `false` if the source ignores or rejects part numbers.
     async fn probe(
         &self,
-        place: ImportedVersion<'_>,
+        imported: ImportedVersion<'_>,
         numbers: RangeInclusive<u64>,
         layout: &mut Layout,
     ) -> Result<bool, Failure> {
         let head = |number: u64| {
-            let call = self.read(Method::HEAD, place);
+            let call = self.read(Method::HEAD, imported);
             self.source
                 .send(call.query("partNumber", &number.to_string()))
         };
@@ -119,12 +122,12 @@ impl Transfer<'_> {
     /// Uses GetObjectAttributes, which not every store supports and not every key may call.
     async fn listed_sizes(
         &self,
-        place: ImportedVersion<'_>,
+        imported: ImportedVersion<'_>,
         mut layout: Layout,
     ) -> Result<Option<Vec<u64>>, Failure> {
         let mut marker = "0".to_owned();
         while layout.needs_more() {
-            let call = self.read(Method::GET, place).query("attributes", "");
+            let call = self.read(Method::GET, imported).query("attributes", "");
             let call = call.header("x-amz-object-attributes", "ObjectParts");
             let page = match self
                 .source

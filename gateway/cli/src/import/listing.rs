@@ -214,8 +214,8 @@ fn in_order(mut lines: Vec<(String, Version)>) -> Vec<(String, Version)> {
         lines.sort_by(|(one, a), (other, b)| {
             // If the times are equal, the delete marker is more likely to be the later one.
             let newest_first = |version: &Version| {
-                let moment = Reverse(version.modified_ms);
-                (!version.is_latest, moment, !version.is_marker)
+                let modified = Reverse(version.modified_ms);
+                (!version.is_latest, modified, !version.is_marker)
             };
             one.cmp(other).then(newest_first(a).cmp(&newest_first(b)))
         });

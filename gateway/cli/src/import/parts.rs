@@ -54,9 +54,9 @@ enum ImportPartSplit {
 impl ImportPartSplit {
     /// Chooses a split for an object whose parts are unknown or cannot be used.
     fn guess(seen: &SourceObjectInfo, way: EtagStrategy) -> ImportPartSplit {
-        let told = parts_of(&seen.etag)
+        let part_count = parts_of(&seen.etag)
             .filter(|count| way != EtagStrategy::OwnParts && *count <= seen.bytes);
-        match told {
+        match part_count {
             // Clients use the same size for all parts except the last.
             Some(count) => {
                 let usual = USUAL_PARTS_MIB.map(|mib| mib << 20);
@@ -104,12 +104,12 @@ struct Upload<'a> {
 impl Transfer<'_> {
     pub(crate) async fn in_parts(
         &self,
-        place: ImportedVersion<'_>,
+        imported: ImportedVersion<'_>,
         listed: &SourceObjectInfo,
         current: &Current,
         way: EtagStrategy,
     ) -> Result<CopyAttempt, Failure> {
-        let call = self.read(Method::HEAD, place);
+        let call = self.read(Method::HEAD, imported);
         let call = call.header("x-amz-checksum-mode", "ENABLED");
         let head = match self.open_stored(call, listed.bytes).await {
             Err(failure) if failure.exit == Exit::NotFound => {
@@ -117,7 +117,9 @@ impl Transfer<'_> {
             }
             // The response to HEAD does not name the cause, which decides whether later versions wait.
             Err(failure) if failure.code.is_none() && !is_transient(&failure) => {
-                let probe = self.read(Method::GET, place).header("range", "bytes=0-0");
+                let probe = self
+                    .read(Method::GET, imported)
+                    .header("range", "bytes=0-0");
                 let named = self.source.stream(probe).await.err();
                 return Err(at_source(named.unwrap_or(failure)));
             }
@@ -128,16 +130,16 @@ impl Transfer<'_> {
             return Ok(CopyAttempt::Changed(seen));
         }
         let sizes = match parts_of(&seen.etag).filter(|_| way != EtagStrategy::OwnParts) {
-            Some(count) => Box::pin(self.part_sizes(place, count, seen.bytes)).await?,
+            Some(count) => Box::pin(self.part_sizes(imported, count, seen.bytes)).await?,
             None => None,
         };
 
-        let import_header = self.import_header(place.version, &head)?;
+        let import_header = self.import_header(imported.version, &head)?;
         let checksum =
             headers::upload_checksum(&head).map(|(algorithm, kind)| (algorithm, Some(kind.name())));
-        let create = RemoteUpload::begin::<ClientCall>(self.into, place.key, checksum)
-            .copied(self.headers(place, &head).await?);
-        let open = self.uploads.begin(self.into, place.key, create).await?;
+        let create = RemoteUpload::begin::<ClientCall>(self.into, imported.key, checksum)
+            .copied(self.headers(imported, &head).await?);
+        let open = self.uploads.begin(self.into, imported.key, create).await?;
 
         let is_opaque = headers::has_opaque_etag(&head) || headers::has_opaque_etag(&open.headers);
         let upload = Upload {
@@ -151,19 +153,19 @@ impl Transfer<'_> {
             ),
             is_md5: way == EtagStrategy::SameEtag && !is_opaque && parts_of(&seen.etag).is_some(),
         };
-        let done = self.send_parts(place, &upload, current).await;
+        let done = self.send_parts(imported, &upload, current).await;
         self.uploads.end(&open, done).await.map(CopyAttempt::Copied)
     }
 
     async fn send_parts(
         &self,
-        place: ImportedVersion<'_>,
+        imported: ImportedVersion<'_>,
         upload: &Upload<'_>,
         current: &Current,
     ) -> Result<Copied, Failure> {
         let SourceObjectInfo { etag, bytes } = upload.seen;
         let parts = upload.cut.ranges(*bytes).into_iter().enumerate();
-        let sending = parts.map(|(index, range)| self.part(place, upload, index, range));
+        let sending = parts.map(|(index, range)| self.part(imported, upload, index, range));
         let sent: Vec<(String, u64)> =
             read_ahead(stream::iter(sending), PARALLEL_PARTS, Outputs::try_collect).await?;
         let arrived: u64 = sent.iter().map(|(_, bytes)| bytes).sum();
@@ -200,14 +202,14 @@ impl Transfer<'_> {
     /// Returns the ETag and length of the copied part.
     async fn part(
         &self,
-        place: ImportedVersion<'_>,
+        imported: ImportedVersion<'_>,
         upload: &Upload<'_>,
         index: usize,
         range: Range<u64>,
     ) -> Result<(String, u64), Failure> {
         let mut backoff = self.source.backoff();
         loop {
-            let mut failure = match self.try_part(place, upload, index, range.clone()).await {
+            let mut failure = match self.try_part(imported, upload, index, range.clone()).await {
                 Ok(etag) => return Ok((etag, range.end - range.start)),
                 Err(failure) => failure,
             };
@@ -220,7 +222,7 @@ impl Transfer<'_> {
 
     async fn try_part(
         &self,
-        place: ImportedVersion<'_>,
+        imported: ImportedVersion<'_>,
         upload: &Upload<'_>,
         index: usize,
         range: Range<u64>,
@@ -229,7 +231,7 @@ impl Transfer<'_> {
         let mut put: ClientCall = upload.remote.part(index);
         // An empty part cannot be expressed as a range.
         if !range.is_empty() {
-            let mut call = self.read(Method::GET, place);
+            let mut call = self.read(Method::GET, imported);
             if upload.is_gzip {
                 call = call.header("accept-encoding", "gzip");
             }

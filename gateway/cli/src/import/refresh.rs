@@ -187,8 +187,8 @@ impl Refresh<'_> {
     ) -> Result<Outcome, Failure> {
         let transfer = self.transfer;
         let _permit = transfer.permits.acquire().await;
-        let place = ImportedVersion { key, version };
-        let call = transfer.read(Method::HEAD, place);
+        let imported = ImportedVersion { key, version };
+        let call = transfer.read(Method::HEAD, imported);
         let theirs = match transfer.open_stored(call, version.size).await {
             Err(failure) if failure.exit == Exit::NotFound => return Ok(Outcome::Done),
             response => response.map_err(at_source)?.1,
@@ -232,7 +232,7 @@ impl Refresh<'_> {
             stored.tags = Some(tag_set(&transfer.here.send_xml(tagging).await?));
         }
         let (mut is_updated, mut is_kept) = (false, false);
-        let wanted = transfer.attributes(place, &theirs).await?;
+        let wanted = transfer.attributes(imported, &theirs).await?;
         for (update, undoes) in Update::all(wanted, &stored, ours.contains_key(import::TAGS_HEADER))
         {
             if (undoes || compared.is_foreign) && !self.overwrites {

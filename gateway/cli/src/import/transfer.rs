@@ -130,7 +130,7 @@ impl Transfer<'_> {
         version: &Version,
         current: &Current,
     ) -> Result<Copied, Failure> {
-        let place = ImportedVersion { key, version };
+        let imported = ImportedVersion { key, version };
         if version.is_marker {
             // Send the delete only once, because a retry would add a second marker. Also check the
             // current object, because a marker would hide one that was just written at the
@@ -169,8 +169,8 @@ impl Transfer<'_> {
         let mut way = EtagStrategy::SameEtag;
         for _ in 0..MAX_TRIES {
             let tried = match seen.is_in_parts() {
-                false => self.whole(place, current, way).await,
-                true => self.in_parts(place, &seen, current, way).await,
+                false => self.whole(imported, current, way).await,
+                true => self.in_parts(imported, &seen, current, way).await,
             };
             match tried {
                 Ok(CopyAttempt::Copied(copied)) => return Ok(copied),
@@ -191,9 +191,9 @@ impl Transfer<'_> {
         Err(Failure::new(Exit::Failure, what))
     }
 
-    pub fn read(&self, method: Method, place: ImportedVersion<'_>) -> ClientCall {
-        let call = ClientCall::new(method).bucket(self.from).key(place.key);
-        match place.version.id.as_str() {
+    pub fn read(&self, method: Method, imported: ImportedVersion<'_>) -> ClientCall {
+        let call = ClientCall::new(method).bucket(self.from).key(imported.key);
+        match imported.version.id.as_str() {
             "" => call,
             id => call.query("versionId", id),
         }
@@ -219,25 +219,25 @@ impl Transfer<'_> {
 
     async fn whole(
         &self,
-        place: ImportedVersion<'_>,
+        imported: ImportedVersion<'_>,
         current: &Current,
         way: EtagStrategy,
     ) -> Result<CopyAttempt, Failure> {
         let _permit = self.permits.acquire().await;
         let call = self
-            .read(Method::GET, place)
+            .read(Method::GET, imported)
             .header("x-amz-checksum-mode", "ENABLED");
-        let (call, head, mut body) = match self.open_stored(call, place.version.size).await {
+        let (call, head, mut body) = match self.open_stored(call, imported.version.size).await {
             Err(failure) if failure.exit == Exit::NotFound => {
                 return Ok(CopyAttempt::Copied(Copied::Gone));
             }
             answer => answer.map_err(at_source)?,
         };
-        let seen = SourceObjectInfo::of(&head, place.version.size);
+        let seen = SourceObjectInfo::of(&head, imported.version.size);
         if seen.is_in_parts() {
             return Ok(CopyAttempt::Changed(seen));
         }
-        let mut wanted = self.headers(place, &head).await?;
+        let mut wanted = self.headers(imported, &head).await?;
         let known = headers::checksum(&head).filter(|(name, _)| is_known_checksum(name));
         let has_checksum = known.is_some();
         wanted.extend(known);
@@ -256,8 +256,8 @@ impl Transfer<'_> {
         };
         let mut put = ClientCall::new(Method::PUT)
             .bucket(self.into)
-            .key(place.key)
-            .header(import::HEADER, self.import_header(place.version, &head)?);
+            .key(imported.key)
+            .header(import::HEADER, self.import_header(imported.version, &head)?);
         if let Some(md5) = md5 {
             put = put.header("content-md5", BASE64.encode(md5));
         }
@@ -307,28 +307,28 @@ impl Transfer<'_> {
     /// Builds the headers of the destination write from the object's headers at the source.
     pub async fn headers(
         &self,
-        place: ImportedVersion<'_>,
+        imported: ImportedVersion<'_>,
         source: &HeaderMap,
     ) -> Result<HeaderMap, Failure> {
-        let modified = headers::modified_ms(source, place.version.modified_ms);
+        let modified = headers::modified_ms(source, imported.version.modified_ms);
         let mut wanted = headers::to_store(source, modified);
         if self.preserves {
             headers::for_preserving(source, &mut wanted);
         }
-        self.attributes(place, source).await?.add_to(&mut wanted);
+        self.attributes(imported, source).await?.add_to(&mut wanted);
         Ok(wanted)
     }
 
     /// Reads the tags and lock of a version. `source` holds its headers at the source.
     pub async fn attributes(
         &self,
-        place: ImportedVersion<'_>,
+        imported: ImportedVersion<'_>,
         source: &HeaderMap,
     ) -> Result<Attributes, Failure> {
-        let call = |method| self.read(method, place);
+        let call = |method| self.read(method, imported);
         Box::pin(
             self.attributes
-                .read(place.key, call, source, clock::wall_ms()),
+                .read(imported.key, call, source, clock::wall_ms()),
         )
         .await
     }

@@ -208,12 +208,12 @@ impl PrefixWatcher<'_> {
                     .fix("use a minikv client of the same version as the server")
             })?;
             // Skip error lines: the server reports the same error on the next request.
-            let told: Vec<ValueLine> = lines
+            let changed: Vec<ValueLine> = lines
                 .into_iter()
                 .filter(|line| line.event.error.is_none())
                 .collect();
-            self.print(&told)?;
-            if let Some(last) = told.into_iter().next_back() {
+            self.print(&changed)?;
+            if let Some(last) = changed.into_iter().next_back() {
                 *token = last.event.token;
             }
         }

@@ -51,7 +51,7 @@ impl RequestBuckets {
         if self.tenant.get().is_some_and(|first| *first != tenant) {
             self.others.lock().insert(name.to_owned(), tenant);
         }
-        let Some(place) = self.logged.get(count) else {
+        let Some(slot) = self.logged.get(count) else {
             return;
         };
         self.count.store(count + 1, Ordering::Relaxed);
@@ -59,7 +59,7 @@ impl RequestBuckets {
             let _ = self.tenant.set(tenant);
         }
         if let Some(logged) = logged {
-            let _ = place.set(logged.clone());
+            let _ = slot.set(logged.clone());
         }
     }
 

@@ -42,8 +42,8 @@ fn unix(year: i32, month: u8, day: u8, [hour, minute, second]: [u8; 3]) -> Optio
 
 /// Appends a zero-padded number.
 fn digits(out: &mut String, value: u32, width: u32) {
-    for place in (0..width).rev() {
-        out.push((b'0' + (value / 10_u32.pow(place) % 10) as u8) as char);
+    for position in (0..width).rev() {
+        out.push((b'0' + (value / 10_u32.pow(position) % 10) as u8) as char);
     }
 }
 

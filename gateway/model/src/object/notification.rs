@@ -168,11 +168,13 @@ impl NotificationRule {
     /// Returns this rule with the feed position of an equivalent rule in `before`, if any. Clients
     /// resubmit all rules to change one, and some omit the IDs.
     pub(crate) fn going_on_from(&self, before: &[NotificationRule]) -> NotificationRule {
-        let told = |rule: &NotificationRule| {
+        let delivered = |rule: &NotificationRule| {
             let (prefix, suffix) = (rule.prefix.clone(), rule.suffix.clone());
             (rule.arn.clone(), rule.events.clone(), prefix, suffix)
         };
-        let same = before.iter().find(|known| told(known) == told(self));
+        let same = before
+            .iter()
+            .find(|known| delivered(known) == delivered(self));
         NotificationRule {
             since: same.unwrap_or(self).since.clone(),
             exact_put: same.unwrap_or(self).exact_put,

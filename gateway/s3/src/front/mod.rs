@@ -194,7 +194,7 @@ fn carries_object(
     }
     let path = canonical::decode(parts.uri.path(), false).map_err(bad_uri)?;
     Ok(
-        place(hosts, parts.headers.get(HOST), &path) == ResourceLevel::Object
+        level(hosts, parts.headers.get(HOST), &path) == ResourceLevel::Object
             && route::carries_object(query)
             && !parts.headers.contains_key("x-amz-copy-source"),
     )
@@ -254,7 +254,7 @@ fn request_for_s3s(
 /// Listings and DeleteObjects are the expensive requests to a bucket.
 fn cost(parts: &Parts, hosts: &Hosts) -> RequestCost {
     let has_many_keys = matches!(parts.method, Method::GET | Method::POST)
-        && place(hosts, parts.headers.get(HOST), parts.uri.path()) == ResourceLevel::Bucket;
+        && level(hosts, parts.headers.get(HOST), parts.uri.path()) == ResourceLevel::Bucket;
     if has_many_keys {
         RequestCost::ManyKeys
     } else {
@@ -347,7 +347,7 @@ fn strip(headers: &mut HeaderMap) {
     };
 }
 
-pub fn place(hosts: &Hosts, host: Option<&HeaderValue>, path: &str) -> ResourceLevel {
+pub fn level(hosts: &Hosts, host: Option<&HeaderValue>, path: &str) -> ResourceLevel {
     let host = host.and_then(|host| host.to_str().ok()).unwrap_or("");
     let path = path.strip_prefix('/').unwrap_or(path);
     let key = match hosts.bucket(host) {
@@ -394,7 +394,7 @@ mod tests {
     fn host_and_path_determine_whether_a_put_targets_an_object() {
         let hosts = Hosts::new(&[], false);
         let names = |host: &'static str, path: &str| {
-            place(&hosts, Some(&HeaderValue::from_static(host)), path)
+            level(&hosts, Some(&HeaderValue::from_static(host)), path)
         };
         for (host, path, object) in [
             ("127.0.0.1", "/", ResourceLevel::Service),

@@ -101,7 +101,7 @@ async fn listed(admin: &Admin, hint: ListHint) -> Result<Vec<PolicyLine>, MinioA
 }
 
 /// The path of a policy: in the tenant if it is defined there, otherwise without a tenant.
-fn place(admin: &Admin, all: &[PolicyLine], name: &str) -> Path {
+fn policy_path(admin: &Admin, all: &[PolicyLine], name: &str) -> Path {
     let path = Path::of(&["policies", name]);
     let is_of_tenant = |policy: &PolicyLine| policy.name == name && policy.tenant.is_some();
     if all.iter().any(is_of_tenant) {
@@ -176,7 +176,7 @@ pub async fn put(
     if stored != name && !is_import {
         stored = minio_names::qualified(name);
     }
-    let mut path = place(admin, &all, &stored);
+    let mut path = policy_path(admin, &all, &stored);
     if !all.iter().any(|policy| policy.name == stored) {
         if builtin::find(name).is_some() {
             path = path.and("tenant", &admin.tenant);
@@ -193,7 +193,11 @@ pub async fn remove(admin: &Admin, name: &str) -> Result<AdminReply, MinioAdminE
     let all = listed(admin, ListHint::named(stored.unwrap_or(name))).await?;
     if let Some(stored) = stored {
         let done = admin
-            .ask(Method::DELETE, &place(admin, &all, stored), Bytes::new())
+            .ask(
+                Method::DELETE,
+                &policy_path(admin, &all, stored),
+                Bytes::new(),
+            )
             .await;
         // A tenant's administrator also gets NotFound for a policy of all tenants, which remains.
         if let Err(error) = done

@@ -145,17 +145,17 @@ pub(crate) async fn for_majority(
     let node = probes.node();
     let kv = node.kv();
     let read = async {
-        let mut told = String::new();
+        let mut last_logged = String::new();
         loop {
             match kv.root_credentials().await {
                 // A gateway receives the list of groups slightly later.
                 Ok(_) if node.is_gateway() && node.ready().is_err() => {}
                 Ok(root) => return root,
                 Err(KvError::Unavailable(why)) => tracing::debug!(why, "no root credentials yet"),
-                Err(error) if error.to_string() == told => {}
+                Err(error) if error.to_string() == last_logged => {}
                 Err(error) => {
                     tracing::warn!(%error, "no root credentials yet");
-                    told = error.to_string();
+                    last_logged = error.to_string();
                 }
             }
             tokio::time::sleep(RETRY_DELAY).await;

@@ -145,8 +145,8 @@ pub async fn list_versions_with_imports(
                 let name = VersionName::of(version.id, version.is_null);
                 let record = listed_record_of(&bucket, &version)?;
                 let alone = version.is_null && bucket.versioning == Versioning::Off;
-                let place = VersionName::of(version.id, alone);
-                last = Some((text(&version.key), Some(place)));
+                let version_name = VersionName::of(version.id, alone);
+                last = Some((text(&version.key), Some(version_name)));
                 let details = request.with_details.then(|| details_of(&bucket, &version));
                 imports.push(ImportFacts::from_version(&version));
                 reply.versions.push(VersionLine {

@@ -24,6 +24,8 @@ use crate::tenancy::paging::TableReader;
 
 const PAGE_SIZE: u32 = 1_000;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// After this many consecutive rejections the search fails, so that its job reports the overload.
+const MAX_RETRIES: u32 = 300;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum SearchDepth {
@@ -136,7 +138,7 @@ async fn in_versions(
         let key = String::from_utf8_lossy(&version.key);
         Some((id, format!("the object {}/{key}", bucket.name)))
     };
-    let mut from = ListPoint::default();
+    let (mut from, mut retries) = (ListPoint::default(), 0);
     loop {
         let request = ListRequest {
             after: from.after.clone(),
@@ -148,7 +150,8 @@ async fn in_versions(
         };
         let page = match kv.list_bounded(bucket, request).await {
             // Starting again could keep the search of a large, busy store from ever ending.
-            Err(KvError::SlowDown(_)) => {
+            Err(KvError::SlowDown(_)) if retries < MAX_RETRIES => {
+                retries += 1;
                 clock::sleep(RETRY_DELAY).await;
                 continue;
             }
@@ -157,7 +160,7 @@ async fn in_versions(
         let found = page.items.iter().find_map(in_item);
         match page.resume {
             Some(next) if found.is_none() && depth == SearchDepth::All => {
-                from = next;
+                (from, retries) = (next, 0);
             }
             _ => return Ok(found),
         }

@@ -170,7 +170,7 @@ async fn open<'a>(ctx: &'a OpContext, caller: &'a Caller) -> Result<&'a GatewayS
 
 fn departing<'a>(caller: &'a Caller, name: &'a str, account: Option<&'a str>) -> Departing<'a> {
     let by = Rights {
-        who: caller,
+        principal: caller,
         all_tenants: true,
     };
     Departing { by, name, account }

@@ -23,15 +23,15 @@ pub type Queue = VecDeque<KeyChange>;
 
 /// Groups a page of the feed into per-key queues, ordered by each key's oldest change.
 pub fn queues(changes: Vec<KeyChange>) -> VecDeque<Queue> {
-    let mut places = BTreeMap::new();
+    let mut indexes = BTreeMap::new();
     let mut queues: VecDeque<Queue> = VecDeque::new();
     for change in changes {
-        let place = places.entry((change.bucket.0, change.key.clone()));
-        let place = *place.or_insert(queues.len());
-        if place == queues.len() {
+        let index = indexes.entry((change.bucket.0, change.key.clone()));
+        let index = *index.or_insert(queues.len());
+        if index == queues.len() {
             queues.push_back(Queue::new());
         }
-        queues[place].push_back(change);
+        queues[index].push_back(change);
     }
     queues
 }

@@ -17,7 +17,7 @@ const TABLE: SharedTable = SharedTable::Deliveries;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DeliveryProgress {
     pub token: FeedToken,
-    pub told: DeliveryStatus,
+    pub status: DeliveryStatus,
 }
 
 /// The delivery status that `minikv target ls` shows.
@@ -41,14 +41,14 @@ pub struct DeliveryStatus {
 struct Row {
     token: String,
     #[serde(flatten)]
-    told: DeliveryStatus,
+    status: DeliveryStatus,
 }
 
 impl DeliveryProgress {
     pub fn encode(&self) -> Bytes {
         let row = Row {
             token: BASE64URL.encode(self.token.to_bytes()),
-            told: self.told.clone(),
+            status: self.status.clone(),
         };
         json::encode(&row).into()
     }
@@ -59,7 +59,7 @@ impl DeliveryProgress {
         let token = BASE64URL.decode(row.token).ok()?;
         Some(DeliveryProgress {
             token: FeedToken::parse(&token).ok()?,
-            told: row.told,
+            status: row.status,
         })
     }
 }
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn progress_row_format_is_stable() {
         let progress = DeliveryProgress {
-            told: DeliveryStatus {
+            status: DeliveryStatus {
                 behind_since_ms: Some(5),
                 error: Some("no".to_owned()),
                 gaps: 1,
@@ -117,10 +117,10 @@ mod tests {
             ..DeliveryProgress::default()
         };
         let text = String::from_utf8_lossy(&progress.encode()).into_owned();
-        let (token, told) = text.split_once(',').unwrap_or_default();
+        let (token, status) = text.split_once(',').unwrap_or_default();
         assert!(token.starts_with("{\"token\":\""), "{text}");
         assert_eq!(
-            told,
+            status,
             r#""behind_since_ms":5,"error":"no","gaps":1,"gap_ms":3}"#
         );
         assert_eq!(DeliveryProgress::decode(text.as_bytes()), Some(progress));

@@ -163,7 +163,7 @@ pub async fn list(outbound: &Outbound) -> Result<Vec<TargetDetails>, KvError> {
     let mut details = Vec::new();
     for (name, row) in rows {
         let name = String::from_utf8_lossy(&name).into_owned();
-        let status = progress.remove(&name).flatten().unwrap_or_default().told;
+        let status = progress.remove(&name).flatten().unwrap_or_default().status;
         let sources = all.remove(&name).unwrap_or_default();
         let (dropped, _) = dropped::read(kv, &name).await?;
         details.push(describe(name, &row, &sources, status, dropped));
@@ -180,7 +180,7 @@ pub async fn deliveries(
         let name = String::from_utf8_lossy(&name).into_owned();
         let (progress, _) = progress::read(kv, &name).await?;
         let (dropped, _) = dropped::read(kv, &name).await?;
-        all.push((name, progress.unwrap_or_default().told, dropped));
+        all.push((name, progress.unwrap_or_default().status, dropped));
     }
     Ok(all)
 }

@@ -57,15 +57,15 @@ impl Default for Ring {
 
 impl Ring {
     fn add(&self, handled: Box<RequestRecord>) {
-        let place = self.next.fetch_add(1, Ordering::Relaxed) % KEPT;
+        let slot = self.next.fetch_add(1, Ordering::Relaxed) % KEPT;
         // The replaced entry is dropped after the lock is released.
-        let _before = self.slots[place].lock().replace(handled);
+        let _before = self.slots[slot].lock().replace(handled);
     }
 
     fn find(&self, number: u64) -> Option<RequestRecord> {
-        self.slots.iter().find_map(|place| {
-            let place = place.lock();
-            let found = place.as_ref()?;
+        self.slots.iter().find_map(|slot| {
+            let slot = slot.lock();
+            let found = slot.as_ref()?;
             (found.recording.number() == number).then(|| RequestRecord::clone(found))
         })
     }

@@ -1,7 +1,7 @@
 //! Finds the parts of a policy from MinIO that have a different effect in minikv.
 //!
 //! Elsewhere: the list of these differences (`docs/reference/minio.md`), and the comparison with a MinIO
-//! server (`compat-tests/permissions`).
+//! server (`compat-tests/other_stores/permissions`).
 
 use super::conditions::Condition;
 use super::minio_values::{GROUP_KEYS, NEVER_MISSING, spell_dn};

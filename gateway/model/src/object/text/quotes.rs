@@ -52,8 +52,8 @@ fn opened(rest: &str, syntax: Syntax) -> Option<(QuoteContext, usize)> {
         ],
         _ => &[("\"", QuoteContext::Quoted('"'))],
     };
-    let (word, place) = words.iter().find(|(word, _)| rest.starts_with(word))?;
-    Some((*place, word.len()))
+    let (word, context) = words.iter().find(|(word, _)| rest.starts_with(word))?;
+    Some((*context, word.len()))
 }
 
 /// Replaces curly quotes and no-break spaces that do not belong to a value.
@@ -69,7 +69,7 @@ pub(crate) fn straighten(text: Cow<'_, str>, syntax: Syntax) -> Result<Cow<'_, s
         QuoteContext::Bare
     };
     let mut out = String::with_capacity(text.len());
-    let mut place = outside;
+    let mut context = outside;
     let (mut line, mut line_has_curly) = (1, false);
     let mut rest = &*text;
     while let Some(character) = rest.chars().next() {
@@ -78,26 +78,30 @@ pub(crate) fn straighten(text: Cow<'_, str>, syntax: Syntax) -> Result<Cow<'_, s
         let mut written = character;
         let escapes = !is_xml
             && matches!(
-                place,
+                context,
                 QuoteContext::Quoted('"')
                     | QuoteContext::Curly('"')
                     | QuoteContext::Until("\"\"\"")
             );
-        match place {
+        match context {
             _ if escapes && character == '\\' => {
                 taken += rest[1..].chars().next().map_or(0, char::len_utf8);
             }
             QuoteContext::Bare => match (quote, opened(rest, syntax)) {
-                (Some(straight), _) => (written, place) = (straight, QuoteContext::Curly(straight)),
-                (None, Some(next)) => (place, taken) = next,
+                (Some(straight), _) => {
+                    (written, context) = (straight, QuoteContext::Curly(straight))
+                }
+                (None, Some(next)) => (context, taken) = next,
                 (None, None) if character == NO_BREAK_SPACE => written = ' ',
                 (None, None) => {}
             },
-            QuoteContext::Between if rest.starts_with("<!--") => place = QuoteContext::Until("-->"),
-            QuoteContext::Between if rest.starts_with("<![CDATA[") => {
-                place = QuoteContext::Until("]]>")
+            QuoteContext::Between if rest.starts_with("<!--") => {
+                context = QuoteContext::Until("-->")
             }
-            QuoteContext::Between if character == '<' => place = QuoteContext::Bare,
+            QuoteContext::Between if rest.starts_with("<![CDATA[") => {
+                context = QuoteContext::Until("]]>")
+            }
+            QuoteContext::Between if character == '<' => context = QuoteContext::Bare,
             QuoteContext::Between => {}
             QuoteContext::Until(end) if rest.starts_with(end) => {
                 // A value may itself end with quotes: `"""so "quoted""""`.
@@ -105,19 +109,19 @@ pub(crate) fn straighten(text: Cow<'_, str>, syntax: Syntax) -> Result<Cow<'_, s
                     .chars()
                     .take_while(|c| end.ends_with(*c) && *c != '\n' && !is_xml);
                 taken = end.len() + more.count();
-                place = outside;
+                context = outside;
             }
             QuoteContext::Until(_) => {}
-            QuoteContext::Quoted(end) if character == end => place = QuoteContext::Bare,
+            QuoteContext::Quoted(end) if character == end => context = QuoteContext::Bare,
             QuoteContext::Curly(end) if character == end || quote == Some(end) => {
-                (written, place) = (end, QuoteContext::Bare);
+                (written, context) = (end, QuoteContext::Bare);
             }
             // A value in a single pair of quotes cannot span lines.
             QuoteContext::Quoted(_) | QuoteContext::Curly(_) if character == '\n' && !is_xml => {
                 if line_has_curly {
                     return Err(TextError::MixedQuotes { line });
                 }
-                place = QuoteContext::Bare;
+                context = QuoteContext::Bare;
             }
             QuoteContext::Quoted(_) | QuoteContext::Curly(_) => {}
         }
@@ -132,7 +136,7 @@ pub(crate) fn straighten(text: Cow<'_, str>, syntax: Syntax) -> Result<Cow<'_, s
         }
         rest = &rest[taken..];
     }
-    let is_open = matches!(place, QuoteContext::Quoted(_) | QuoteContext::Curly(_));
+    let is_open = matches!(context, QuoteContext::Quoted(_) | QuoteContext::Curly(_));
     if is_open && line_has_curly {
         return Err(TextError::MixedQuotes { line });
     }

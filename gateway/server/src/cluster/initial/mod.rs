@@ -172,7 +172,7 @@ pub(super) async fn meet(
         secret_key,
         is_https: port.tls.is_some(),
     };
-    let mut told = String::new();
+    let mut last_logged = String::new();
     let met = loop {
         let replies = join_all(nodes.iter().map(|node| asker.ask(node))).await;
         let version = replies.iter().flatten().map(|(_, reads)| *reads).min();
@@ -184,10 +184,10 @@ pub(super) async fn meet(
         let said: Vec<_> = said.collect();
         match decide(this, address, &said) {
             Ok(met) => break (met, version),
-            Err(why) if why == told => {}
+            Err(why) if why == last_logged => {}
             Err(why) => {
                 tracing::info!(why, "waiting for the other nodes of initial-nodes");
-                told = why;
+                last_logged = why;
             }
         }
         tokio::time::sleep(ASK_INTERVAL).await;

@@ -104,7 +104,7 @@ impl From<Action> for Actions {
 impl Actions {
     pub(crate) fn and_if(mut self, is_needed: bool, action: Action) -> Actions {
         if is_needed {
-            let free = self.0.iter_mut().find(|place| place.is_none());
+            let free = self.0.iter_mut().find(|slot| slot.is_none());
             *free.expect("no call needs more than six actions") = Some(action);
         }
         self

@@ -125,7 +125,7 @@ impl<'a> Customer<'a> {
 
 fn root(world: &World) -> Rights<'_> {
     Rights {
-        who: &world.who,
+        principal: &world.who,
         all_tenants: true,
     }
 }

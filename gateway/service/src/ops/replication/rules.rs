@@ -187,10 +187,14 @@ pub(super) async fn ask_destination(
             "Retention and legal holds would not be replicated: allow the key of site {site} s3:GetBucketObjectLockConfiguration, s3:PutObjectRetention and s3:PutObjectLegalHold on bucket {bucket}"
         )));
     }
-    let told = replication_there(&store, bucket).await;
-    let text = |name: &str| told.get(name).and_then(|value| value.to_str().ok());
+    let remote_headers = replication_there(&store, bucket).await;
+    let text = |name: &str| {
+        remote_headers
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+    };
     let there = text(STORE);
-    let leads_here = |line: &str| line.split(',').any(|place| place.trim() == own);
+    let leads_here = |line: &str| line.split(',').any(|site_id| site_id.trim() == own);
     if text(LEADS_TO).is_some_and(leads_here)
         || there.is_some_and(|there| format!("{there}/{bucket}") == own)
     {

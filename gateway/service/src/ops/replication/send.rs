@@ -139,9 +139,9 @@ fn outgoing(content: ContentBytes, fault: Fault) -> Outgoing {
         ContentBytes::Stream { first, rest, .. } => {
             let all = stream::once(async { Ok(first) }).chain(rest);
             let frames = all.map_ok(Frame::data).map_err(move |error: KvError| {
-                let told = io::Error::other(error.to_string());
+                let cause = io::Error::other(error.to_string());
                 *fault.lock() = Some(error);
-                told
+                cause
             });
             StreamBody::new(frames).boxed_unsync()
         }

@@ -89,7 +89,7 @@ pub async fn first_links(
             let row = kv.shared_row(report::TABLE, name.as_bytes()).await?;
             let failed = row.map_or(0, |row| Report::decode(&row.value).failed);
             let (progress, _) = progress::read(kv, &name).await?;
-            Ok((wanted.to.site, progress.unwrap_or_default().told, failed))
+            Ok((wanted.to.site, progress.unwrap_or_default().status, failed))
         });
     }
     futures::future::try_join_all(reads).await
@@ -114,7 +114,7 @@ async fn line(
         .site_for(&wanted.to.site, wanted.bucket.tenant)
         .await
     {
-        Ok(_) => progress.told.error.filter(|_| waiting > 0),
+        Ok(_) => progress.status.error.filter(|_| waiting > 0),
         Err(error) => Some(error.to_string()),
     };
     Ok(LinkLine {

@@ -94,9 +94,9 @@ pub async fn run(audit: Audit, journal: Arc<Journal>, keep: AuditRetention) {
             }
             while lines.text().len() < SPLIT_TEXT
                 && lines.expanded_len() < SPLIT_EXPANDED
-                && let Some(tell) = taken.next()
+                && let Some(write) = taken.next()
             {
-                tell(&mut lines);
+                write(&mut lines);
             }
             lines.add_missing(now, "AuditRecordsLost", losses.unreported(audit.lost()));
             if lines.text().len() > seen {

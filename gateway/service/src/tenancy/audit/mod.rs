@@ -118,14 +118,14 @@ impl Audit {
         audit
     }
 
-    /// Queues `tell`, which soon runs on another thread and adds its records.
-    pub fn note(&self, tell: impl FnOnce(&mut Lines) + Send + 'static) {
+    /// Queues `write`, which soon runs on another thread and adds its records.
+    pub fn note(&self, write: impl FnOnce(&mut Lines) + Send + 'static) {
         let mut waiting = self.inner.waiting.lock();
         if waiting.len() >= self.inner.max_waiting {
             self.inner.lost.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        waiting.push(Box::new(tell));
+        waiting.push(Box::new(write));
         if waiting.len() == 1 {
             self.inner.came.notify_one();
         }

@@ -114,7 +114,7 @@ impl Identities {
                     .to_owned(),
             );
         }
-        let ends = by.who.grants_until_ms();
+        let ends = by.principal.grants_until_ms();
         let expires_ms = match (new.expires_ms, ends) {
             (Some(wanted), Some(ends)) => Some(wanted.min(ends)),
             (wanted, ends) => wanted.or(ends),
@@ -127,7 +127,7 @@ impl Identities {
         let sealed = self.seal(&access_key, &secret_key)?;
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let is_self_service = new.scope == KeyScope::SelfService;
-            if is_self_service && who.name != by.who.user_name() {
+            if is_self_service && who.name != by.principal.user_name() {
                 refuse!(Denied, "you can create access keys only for yourself");
             }
             let (tenant, user) = settled!(managed_key_owner(view, by, who)?);
@@ -308,7 +308,7 @@ impl Identities {
             key.expires_ms = new
                 .expires_ms
                 .or(key.expires_ms.filter(|_| !new.remove_expiry));
-            let ends = by.who.grants_until_ms();
+            let ends = by.principal.grants_until_ms();
             if ends.is_some_and(|ends| key.expires_ms.is_none_or(|at| at > ends)) {
                 refuse!(
                     Denied,
@@ -375,7 +375,7 @@ fn changeable_key(
         );
     }
     if scope == KeyScope::SelfService
-        && rows::key_of(view, access_key)?.is_none_or(|key| !by.who.is_owner(&key.user_id))
+        && rows::key_of(view, access_key)?.is_none_or(|key| !by.principal.is_owner(&key.user_id))
     {
         refuse!(
             NotFound,
@@ -393,7 +393,9 @@ pub(super) fn protect_login(
     access_key: &str,
     key: &rows::Key,
 ) -> Result<(), ChangeError> {
-    if access_key == key.user && by.who.is_owner(&key.user_id) && *by.who.access_key != *access_key
+    if access_key == key.user
+        && by.principal.is_owner(&key.user_id)
+        && *by.principal.access_key != *access_key
     {
         return Err(ChangeError::Denied(format!(
             "a service account cannot change its user's login; use the access key {access_key}, or ask an administrator"
@@ -408,8 +410,8 @@ fn may_know_secret(by: Rights<'_>, key: &rows::Key) -> Result<(), ChangeError> {
     if external_name::provider_of(&key.user).is_none() {
         return Ok(());
     }
-    let is_own = by.who.is_owner(&key.user_id);
-    let member = by.who.member.as_ref();
+    let is_own = by.principal.is_owner(&key.user_id);
+    let member = by.principal.member.as_ref();
     if is_own && member.is_none_or(|member| !member.profile.self_service_keys) {
         let words = "you cannot create or edit your own access keys, because self-service is turned off for you or for your identity provider (--self-service-keys)";
         return Err(ChangeError::Denied(words.to_owned()));

@@ -180,7 +180,7 @@ pub(super) fn tenant(
     name: Option<&str>,
 ) -> Result<Result<Tenant, ChangeError>, EngineError> {
     let found = match name {
-        None => view.tenant(by.who.tenant)?,
+        None => view.tenant(by.principal.tenant)?,
         Some(name) => view.tenant_named(name)?.filter(|_| !is_system(name)),
     };
     Ok(match found {
@@ -205,8 +205,8 @@ pub(super) fn scope(
     Ok(match of {
         Some(SHARED) if by.all_tenants => Ok(ALL_TENANTS),
         None if by.all_tenants => {
-            let (own, shared) = (exists(by.who.tenant)?, exists(ALL_TENANTS)?);
-            implied_scope(policy, by.who.tenant, own.is_some(), shared.is_some())
+            let (own, shared) = (exists(by.principal.tenant)?, exists(ALL_TENANTS)?);
+            implied_scope(policy, by.principal.tenant, own.is_some(), shared.is_some())
         }
         of => tenant(view, by, of)?.map(|tenant| tenant.id),
     })
@@ -266,7 +266,7 @@ pub(super) fn managed_key_owner(
         return managed_user(view, by, who);
     }
     let (tenant, root) = (settled!(tenant(view, by, who.tenant)?), rows::User::root());
-    if !by.who.is_owner(&root.id) || !by.is_unrestricted() {
+    if !by.principal.is_owner(&root.id) || !by.is_unrestricted() {
         refuse!(Denied, "only root can manage root's access keys");
     }
     if tenant.id != DEFAULT_TENANT {
@@ -281,7 +281,7 @@ pub(super) fn managed_key_owner(
 
 /// Whether `user` is the caller, and the caller's key has all of the user's permissions.
 pub(super) fn is_own(by: Rights<'_>, user: &rows::User) -> bool {
-    by.who.is_owner(&user.id) && by.is_whole()
+    by.principal.is_owner(&user.id) && by.is_whole()
 }
 
 pub(super) fn managed_key(

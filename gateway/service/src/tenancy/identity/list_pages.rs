@@ -104,7 +104,7 @@ fn member_bytes(name: &str) -> usize {
 
 impl Identities {
     pub async fn tenant_page(&self, query: ListQuery<'_>) -> LinePage<ListedTenant> {
-        let own = (!query.by.all_tenants).then_some(query.by.who.tenant);
+        let own = (!query.by.all_tenants).then_some(query.by.principal.tenant);
         let look = |view: &IdentityView<'_>| -> Result<_, EngineError> {
             let page = match own {
                 Some(own) => DirectoryPage::last(Vec::from_iter(view.tenant(own)?)),
@@ -313,7 +313,7 @@ impl Identities {
         };
         let (of, users) = self.list(look).await?;
         let sees_root =
-            of.is_none_or(|of| of == DEFAULT_TENANT) && by.who.is_owner(&User::root().id);
+            of.is_none_or(|of| of == DEFAULT_TENANT) && by.principal.is_owner(&User::root().id);
         let owners: Option<BTreeSet<KeyOwner<'_>>> = match (user, query.hint, of) {
             (Some(ROOT_USER), ..) if sees_root => {
                 Some([KeyOwner::User(DEFAULT_TENANT, ROOT_USER)].into())

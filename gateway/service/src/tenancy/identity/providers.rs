@@ -102,7 +102,7 @@ impl Identities {
     ) -> Result<(), ChangeError> {
         let (name, root) = (&new.name, Principal::root(""));
         let by = Rights {
-            who: &root,
+            principal: &root,
             all_tenants: true,
         };
         let secret = new

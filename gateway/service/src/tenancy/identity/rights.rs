@@ -17,14 +17,14 @@ use minikv_model::auth::principal::{Principal, PrincipalRole};
 /// See the module documentation.
 #[derive(Clone, Copy)]
 pub struct Rights<'a> {
-    pub who: &'a Principal,
+    pub principal: &'a Principal,
     /// Whether the caller may manage tenants other than its own.
     pub all_tenants: bool,
 }
 
 impl Rights<'_> {
     pub fn reaches(&self, tenant: TenantId) -> bool {
-        self.all_tenants || self.who.tenant == tenant
+        self.all_tenants || self.principal.tenant == tenant
     }
 
     /// Whether the caller may attach or detach this policy. If not, returns the action that it
@@ -41,7 +41,7 @@ impl Rights<'_> {
     }
 
     fn has_always(&self, action: Action) -> bool {
-        match (self.who.role, &self.who.member) {
+        match (self.principal.role, &self.principal.member) {
             (PrincipalRole::Root, _) => true,
             (PrincipalRole::Member, Some(member)) => has_always(member, action),
             _ => false,
@@ -51,8 +51,8 @@ impl Rights<'_> {
     /// Whether the caller's key has all of its user's permissions. If so, another key for the same
     /// user grants nothing new.
     pub fn is_whole(&self) -> bool {
-        let member = self.who.member.as_ref();
-        self.who.grants_until_ms().is_none()
+        let member = self.principal.member.as_ref();
+        self.principal.grants_until_ms().is_none()
             && member.is_some_and(|member| {
                 member.narrowed_by.is_none() && !member.profile.has_own_claims
             })
@@ -205,8 +205,8 @@ mod tests {
             given in policy(),
         ) {
             let parent = member(own, narrowed_by);
-            let who = Principal::member("AK", TenantId(1), "id", parent.clone());
-            let by = Rights { who: &who, all_tenants: false };
+            let principal = Principal::member("AK", TenantId(1), "id", parent.clone());
+            let by = Rights { principal: &principal, all_tenants: false };
             if by.covers(&given).is_err() {
                 return Ok(());
             }
@@ -234,9 +234,9 @@ mod tests {
         use minikv_model::auth::policy::builtin;
         let policy = |name| Arc::new(builtin::find(name).unwrap().policy.clone());
         let boss = member(vec![policy("tenant-admin")], None);
-        let who = Principal::member("AK", TenantId(1), "id", boss);
+        let principal = Principal::member("AK", TenantId(1), "id", boss);
         let by = Rights {
-            who: &who,
+            principal: &principal,
             all_tenants: false,
         };
         for name in ["readonly", "readwrite", "writeonly", "tenant-admin"] {

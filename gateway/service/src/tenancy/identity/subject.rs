@@ -105,7 +105,7 @@ impl Identities {
         // A key from the config file, which only root manages.
         if let Some(key) = self.keys.get(access_key)
             && self.keys.is_fixed(access_key)
-            && (by.who.role == PrincipalRole::Root || *by.who.access_key == *access_key)
+            && (by.principal.role == PrincipalRole::Root || *by.principal.access_key == *access_key)
         {
             let (who, named) = (key.principal().clone(), String::new());
             return Ok(Ok(ExplainSubject { who, named }));

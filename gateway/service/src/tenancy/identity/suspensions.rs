@@ -117,7 +117,7 @@ pub(super) fn customer(view: &IdentityView<'_>, by: Rights<'_>, name: &str) -> L
             "the tenant {name} is built in and cannot be suspended or deleted"
         );
     }
-    if found.id == by.who.tenant {
+    if found.id == by.principal.tenant {
         refuse!(
             InUse,
             "you cannot suspend your own tenant, because you could not resume it"

@@ -72,7 +72,7 @@ impl World {
 
     fn by(&self) -> Rights<'_> {
         Rights {
-            who: &self.root,
+            principal: &self.root,
             all_tenants: true,
         }
     }
@@ -325,7 +325,7 @@ async fn existing_store_keeps_the_aws_dialect_after_an_upgrade() {
             Identities::new(node.kv(), Arc::new(KeyStore::new()), SharedRing::default());
         let root = Principal::root("k");
         let by = Rights {
-            who: &root,
+            principal: &root,
             all_tenants: true,
         };
         let text = br#"{"Statement":{"Effect":"Allow","Action":"kms:*"}}"#;

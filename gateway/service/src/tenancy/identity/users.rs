@@ -189,7 +189,9 @@ impl Identities {
             let (tenant, mut user) = settled!(managed_user(view, by, who)?);
             let key = rows::user_key(tenant.id, who.name);
             // The next sign-in would create the user again, without its restrictions.
-            if life == StatusChange::Delete && user.external.is_some() && by.who.is_owner(&user.id)
+            if life == StatusChange::Delete
+                && user.external.is_some()
+                && by.principal.is_owner(&user.id)
             {
                 refuse!(
                     Denied,
@@ -197,7 +199,7 @@ impl Identities {
                 );
             }
             if life != StatusChange::Enable
-                && by.who.is_owner(&user.id)
+                && by.principal.is_owner(&user.id)
                 && let Some(login) = rows::key_of(view, who.name)?
             {
                 settled!(protect_login(by, who.name, &login));
@@ -253,7 +255,7 @@ impl Identities {
             if is_on
                 && !user.self_service_keys
                 && user.external.is_some()
-                && by.who.is_owner(&user.id)
+                && by.principal.is_owner(&user.id)
             {
                 refuse!(
                     Denied,

@@ -2,11 +2,9 @@
 
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
-use minikv_cluster::pack::Drives;
+use minikv_cluster::kv::Kv;
 use minikv_state::read::{self, RunExtent, StoredPack};
 use minikv_storage::engine::{EngineError, unreadable};
-
-use super::Node;
 
 /// The rows of the groups that a node leads.
 #[derive(Default, Debug)]
@@ -17,6 +15,12 @@ pub struct PackRows {
 }
 
 impl PackRows {
+    /// Adds the rows of the groups that this node leads.
+    pub fn collect(&mut self, kv: &Kv) -> Result<(), KvError> {
+        let mut led = kv.router().groups.data().filter(|group| group.leads());
+        led.try_for_each(|group| self.add(&group).map_err(unreadable))
+    }
+
     fn add(&mut self, group: &Group) -> Result<(), EngineError> {
         let view = group.replica.view();
         self.groups += 1;
@@ -29,18 +33,5 @@ impl PackRows {
             }
         }
         Ok(())
-    }
-}
-
-impl Node {
-    /// Adds the rows of the groups that this node leads.
-    pub fn collect_pack_rows(&self, rows: &mut PackRows) -> Result<(), KvError> {
-        let mut led = self.router.groups.data().filter(|group| group.leads());
-        led.try_for_each(|group| rows.add(&group).map_err(unreadable))
-    }
-
-    /// This node's access to the fragments on all drives.
-    pub fn fragments(&self) -> &Drives {
-        &self.router.drives
     }
 }
