@@ -86,6 +86,13 @@ step_planted_bugs() {
   "$release/planted-bugs" --jobs "$(nproc)"
 }
 
+# The profile of packages and images. Its link-time optimization can fail, or change behavior, where no other build does.
+step dist background 45
+step_dist() {
+  cargo rustc --profile dist --locked --quiet -p minikv --bin minikv -- -C target-feature=+crt-static
+  tests/scripts/smoke.sh "$CARGO_TARGET_DIR/dist/minikv"
+}
+
 step macos background 11
 step_macos() { .ci/platforms macos; }
 step arm background 14

@@ -51,7 +51,7 @@ step lint background 10 tools
 step_lint() {
   cargo fmt --all --check
   git grep -lz 'harness\.sh' -- '*.sh' ':!.ci' | xargs -0 shellcheck --external-sources --severity warning compat-tests/harness.sh
-  shellcheck --external-sources --check-sourced --severity warning .ci/{install-rust,run,test-runner,with-sudo} fuzz/run.sh tests/scripts/{fresh_clone,rocksdb}.sh
+  shellcheck --external-sources --check-sourced --severity warning .ci/{code-size,install-rust,run,test-runner,with-sudo} fuzz/run.sh tests/scripts/{fresh_clone,rocksdb}.sh
   shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh bench/*.sh \
     compat-tests/deployment/containers/minio-setups.sh compat-tests/deployment/release_files/{contents,workflow}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench
@@ -92,6 +92,9 @@ step_release() {
   cargo rustc --release --locked --quiet -p minikv --bin minikv -- -C target-feature=+crt-static
   install -D "$release/minikv" "$minikv"
 }
+
+step code-size foreground 1 release
+step_code_size() { .ci/code-size; }
 
 step runner foreground 1
 step_runner() { .ci/test-runner; }

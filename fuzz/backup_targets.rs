@@ -18,11 +18,7 @@ use minikv_base::env::{Env, sim};
 use minikv_base::ids::{GroupId, TenantId, VShard};
 use minikv_base::types::content::Content;
 use minikv_base::types::{Conditions, CreateBucket, NewContent, NewVersion, VersionSelector};
-use minikv_cli::backup_parsers::{
-    BackupBucketArgs, BackupDestination, BackupReader, Manifest, StoredItems, check_store,
-    compress, decode_answer, read_items, read_page, sha256,
-};
-use minikv_cli::output::Output;
+use minikv_client::output::Output;
 use minikv_config::Environment;
 use minikv_node::backup::{
     BackupItemRef, BackupPoint, PayloadPiece, Restore, RestoreError, live_items_of, needed_by,
@@ -37,6 +33,10 @@ use minikv_proto::standby::{Change, Compare, Difference, JournalRecord, Marker};
 use minikv_state::entry::crc64;
 use minikv_state::keys;
 use minikv_storage::engine::digest::row_hash;
+use minikv_transfer::backup::parsers::{
+    BackupBucketArgs, BackupDestination, BackupReader, Manifest, StoredItems, check_store,
+    compress, decode_answer, read_items, read_page, sha256,
+};
 use prost::Message;
 use serde_json::json;
 use tempfile::TempDir;

@@ -269,9 +269,9 @@ impl RecordingClient {
         let content = if bytes.len() <= self.kv.inline_limit() {
             NewContent::Inline(bytes)
         } else {
-            let open =
-                self.kv
-                    .open_part_stage(bucket, key.clone(), upload, number, Some(piece.size));
+            let open = self
+                .kv
+                .open_part_stage(bucket, key.clone(), upload, Some(piece.size));
             self.fill(open.await?, bytes).await?
         };
         self.kv

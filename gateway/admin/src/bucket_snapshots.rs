@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
 use minikv_cluster::kv::snapshots::SnapshotSchedule;
-use minikv_service::declared::DeclaredSchedule;
+use minikv_declared::DeclaredSchedule;
 use minikv_service::ops::{OpError, bucket_snapshots};
 use minikv_service::tenancy::bucket::BucketRef;
 use schemars::JsonSchema;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use axum::response::{IntoResponse, Response};
+use minikv_declared::DeclaredState;
+use minikv_declared::apply::{AppliedChange, ApplyOptions, StateExport, apply_state};
 use minikv_model::auth::caller::Caller;
-use minikv_service::declared::DeclaredState;
-use minikv_service::ops::apply::{AppliedChange, ApplyOptions, StateExport, apply_state};
 use minikv_service::tenancy::identity::change::ChangeError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

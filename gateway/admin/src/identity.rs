@@ -548,7 +548,7 @@ async fn change_key_status(
 ) -> Answer<Done> {
     let done = by
         .directory()
-        .change_key_in(by.rights(), by.caller.key_scope, &access_key, life);
+        .change_key(by.rights(), by.caller.key_scope, &access_key, life);
     done.await?;
     Done::new(life.word()).with_key(access_key)
 }
@@ -570,7 +570,7 @@ pub(crate) async fn rotate_access_key(
 ) -> Answer<KeyAnswer> {
     let made = by
         .directory()
-        .rotate_key_in(by.rights(), by.caller.key_scope, &key)
+        .rotate_key(by.rights(), by.caller.key_scope, &key)
         .await?;
     Ok(Json(made.into()))
 }

@@ -50,7 +50,7 @@ pub mod metrics;
 pub mod node_name;
 pub mod openapi;
 mod paging;
-mod paths;
+pub mod paths;
 mod point_in_time;
 pub mod providers;
 pub mod quotas;

@@ -1,7 +1,7 @@
 //! The paths that both the route table and the audit trail refer to.
 
 pub(super) const DRIVES: &str = "/admin/v1/drives";
-pub(super) const TENANTS: &str = "/admin/v1/tenants";
+pub const TENANTS: &str = "/admin/v1/tenants";
 pub(super) const USERS: &str = "/admin/v1/users";
 pub(super) const GROUPS: &str = "/admin/v1/groups";
 pub(super) const SESSIONS: &str = "/admin/v1/sessions";

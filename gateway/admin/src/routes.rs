@@ -11,12 +11,12 @@ use std::sync::LazyLock;
 use axum::http::Method;
 use axum::response::Response;
 use axum::routing::{MethodFilter, MethodRouter};
+use minikv_declared::apply::ApplyOptions;
+use minikv_declared::{DeclaredSchedule, DeclaredState};
 use minikv_model::auth::action::Action::{
     ManageCluster, ManagePolicies, ManageQuotas, ManageTenants, ManageUsers, ReadAudit, ReadStatus,
     ReadUsage,
 };
-use minikv_service::declared::{DeclaredSchedule, DeclaredState};
-use minikv_service::ops::apply::ApplyOptions;
 use minikv_service::ops::bucket_snapshots::{ListedSnapshot, SnapshotList};
 use minikv_service::ops::point_in_time::{PastFolder, RewindStep};
 use minikv_service::ops::purge_tenant::{PurgePlan, PurgeRequest, PurgeStep};

@@ -5,9 +5,9 @@
 
 use clap::{ArgMatches, FromArgMatches};
 
-use super::client::endpoint::Evidence;
-use super::connection::ConnectionArgs;
-use super::output::{Output, note};
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::endpoint::Evidence;
+use minikv_client::output::{Output, note};
 
 /// The last word of such a command.
 const VERBS: [&str; 13] = [

@@ -3,51 +3,41 @@
 //! Always true:
 //! * `minikv` alone is `minikv server`;
 //! * results go to standard output, errors to standard error; `--json` makes both machine-readable;
-//! * exit codes are those of `exit::Exit`;
+//! * exit codes are those of `Exit`;
 //! * names of commands, flags, variables and JSON fields are a contract (test `names`).
+//!
+//! Elsewhere: the commands that move objects (`minikv-transfer`), and reaching the server (`minikv-client`).
 #![deny(
     clippy::print_stdout,
     clippy::print_stderr,
     reason = "these macros panic on a closed pipe; use `output`"
 )]
 
-pub mod client;
-pub mod connection;
-pub mod exit;
-pub mod output;
-
 mod access;
 mod arguments;
-mod backup;
 mod buckets;
-mod confirm;
 mod destructive;
-mod export;
-mod import;
-mod interrupt;
-mod key_value;
-mod objects;
 mod operations;
 mod server;
 mod setup;
-mod standby;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use access::{access_key, apply, audit, group, idp, login, policy, session, tenant, user, whoami};
 use arguments::{argument_errors, bucket_tenant, help, leading_options, path_flags};
-pub use backup::parsers as backup_parsers;
 use buckets::{bucket, notify_target, quota, replication, site, usage};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use exit::{Exit, Failure};
-use key_value::{range, txn, watch};
-use objects::{copy, delete, get, ls, put, share, stat};
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
+use minikv_client::runtime::on_client_runtime;
+use minikv_transfer::key_value::{range, txn, watch};
+use minikv_transfer::objects::{copy, delete, get, ls, put, share, stat};
+use minikv_transfer::{Transfer, backup, export, import};
 use operations::{
     clock, cluster, doctor, drive, erasure, explain, health, maintenance, rebalance, recover,
     status,
 };
-use output::Output;
 use server::{config, credentials, dev_cluster, key};
 use setup::{client_config, completion, env, man, server_profile};
 
@@ -209,20 +199,20 @@ pub fn main() -> ExitCode {
     let done = match cli.command {
         None => server::run(cli.server.into(), output),
         Some(Command::Server(args)) => server::run(args, output),
-        Some(Command::Put(args)) => on_client_runtime(put::run(args, output)),
-        Some(Command::Get(args)) => on_client_runtime(get::run(args, output)),
-        Some(Command::Delete(args)) => on_client_runtime(delete::run(args, output)),
-        Some(Command::Cp(args)) => on_client_runtime(copy::run(args, output)),
-        Some(Command::Stat(args)) => on_client_runtime(stat::run(args, output)),
-        Some(Command::Share(args)) => on_client_runtime(share::run(args, output)),
+        Some(Command::Put(args)) => args.run(output),
+        Some(Command::Get(args)) => args.run(output),
+        Some(Command::Delete(args)) => args.run(output),
+        Some(Command::Cp(args)) => args.run(output),
+        Some(Command::Stat(args)) => args.run(output),
+        Some(Command::Share(args)) => args.run(output),
         Some(Command::Whoami(args)) => on_client_runtime(whoami::run(args, output)),
         Some(Command::Version(args)) => on_client_runtime(whoami::version(args, output)),
         Some(Command::Profile(args)) => server_profile::run(args, output),
-        Some(Command::Ls(args)) => on_client_runtime(ls::run(args, output)),
-        Some(Command::Range(args)) => on_client_runtime(range::run(args, output)),
-        Some(Command::Watch(args)) => on_client_runtime(watch::run(args, output)),
-        Some(Command::Txn(args)) => on_client_runtime(txn::txn(args, output)),
-        Some(Command::Batch(args)) => on_client_runtime(txn::batch(args, output)),
+        Some(Command::Ls(args)) => args.run(output),
+        Some(Command::Range(args)) => args.run(output),
+        Some(Command::Watch(args)) => args.run(output),
+        Some(Command::Txn(args)) => args.run(output),
+        Some(Command::Batch(args)) => args.run(output),
         Some(Command::Bucket(args)) => on_client_runtime(bucket::run(args, output)),
         Some(Command::Quota(args)) => on_client_runtime(quota::run(args, output)),
         Some(Command::Usage(args)) => on_client_runtime(usage::run(args, output)),
@@ -240,10 +230,10 @@ pub fn main() -> ExitCode {
         Some(Command::Target(args)) => on_client_runtime(notify_target::run(args, output)),
         Some(Command::Site(args)) => on_client_runtime(site::run(args, output)),
         Some(Command::Replication(args)) => on_client_runtime(replication::run(args, output)),
-        Some(Command::Import(args)) => on_client_runtime(import::run(*args, output)),
-        Some(Command::Export(args)) => on_client_runtime(export::run(*args, output)),
-        Some(Command::Backup(args)) => on_runtime(backup::runtime(), backup::run(*args, output)),
-        Some(Command::Restore(args)) => on_client_runtime(backup::restore::run(*args, output)),
+        Some(Command::Import(args)) => args.run(output),
+        Some(Command::Export(args)) => args.run(output),
+        Some(Command::Backup(args)) => args.run(output),
+        Some(Command::Restore(args)) => args.run(output),
         Some(Command::Status(args)) => on_client_runtime(status::run(args, output)),
         Some(Command::Verify(args)) => on_client_runtime(maintenance::verify(args, output)),
         Some(Command::Repair(args)) => on_client_runtime(maintenance::repair(args, output)),
@@ -288,23 +278,6 @@ fn as_for_minikv(mut words: Vec<OsString>) -> Vec<OsString> {
 /// The whole command tree, for tests and documentation.
 pub fn command() -> clap::Command {
     help::grouped(help::with_aliases(bucket_tenant::with_flag(Cli::command())))
-}
-
-/// One thread is enough for a client, and starts faster.
-fn on_client_runtime(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    on_runtime(tokio::runtime::Builder::new_current_thread(), work)
-}
-
-fn on_runtime(
-    mut builder: tokio::runtime::Builder,
-    work: impl Future<Output = Result<(), Failure>>,
-) -> Result<(), Failure> {
-    let runtime = builder
-        .enable_all()
-        .build()
-        .map_err(|cause| Failure::io("cannot start", &cause))?;
-    // Box the future as `dyn`, so that the runtime's loop is not compiled again for each command.
-    runtime.block_on(futures::FutureExt::boxed_local(work))
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@
 use std::path::Path;
 
 use minikv_config::{Environment, text_file};
+use minikv_declared::{DeclaredKey, DeclaredState, DeclaredTarget};
 use minikv_model::object::text::Syntax;
-use minikv_service::declared::{DeclaredKey, DeclaredState, DeclaredTarget};
 use serde::de::DeserializeOwned;
 
 pub fn read(path: &Path, environment: &Environment) -> Result<DeclaredState, String> {

@@ -3,7 +3,6 @@
 //! Operations do not know which protocol a request arrived on.
 
 pub mod admin_error;
-pub mod declared;
 pub mod federation;
 pub mod kv;
 pub mod ops;

@@ -4,9 +4,9 @@ use std::process::{Command, Output};
 
 use bytes::Bytes;
 use http::{HeaderMap, Method};
-use minikv_cli::client::body::CallBody;
-use minikv_cli::client::{CliClient, ClientCall};
-use minikv_cli::connection::{ConnectionArgs, Prefer, ServerConnection};
+use minikv_client::body::CallBody;
+use minikv_client::connection::{ConnectionArgs, Prefer, ServerConnection};
+use minikv_client::{CliClient, ClientCall};
 use minikv_config::Environment;
 use minikv_service::outbound::xml::Element;
 use serde_json::Value;

@@ -19,6 +19,7 @@ mod condition_keys;
 mod copies;
 mod cors;
 mod customer_keys;
+mod declared_export;
 mod documents;
 mod empty_values;
 mod encryption;

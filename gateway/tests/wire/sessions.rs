@@ -3,7 +3,7 @@
 use minikv_base::env::clock;
 use minikv_model::auth::principal::Principal;
 use minikv_model::auth::session::{self, Session};
-use minikv_service::tenancy::identity::access_keys::NewKey;
+use minikv_service::tenancy::identity::access_keys::{KeyScope, NewKey};
 use minikv_service::tenancy::identity::change::{StatusChange, UserRef};
 use minikv_service::tenancy::identity::rights::Rights;
 use minikv_service::tenancy::identity::users::NewUser;
@@ -191,7 +191,10 @@ async fn session_is_revoked_with_its_parent_key() {
     ] {
         match &world.cluster {
             Some(cluster) => _ = cluster.command(&["access-key", command, member.0]),
-            None => identities.change_key(by, member.0, life).await.unwrap(),
+            None => identities
+                .change_key(by, KeyScope::Managed, member.0, life)
+                .await
+                .unwrap(),
         }
         let reply = get().await;
         match life {
@@ -201,7 +204,12 @@ async fn session_is_revoked_with_its_parent_key() {
     }
     match &world.cluster {
         Some(cluster) => _ = cluster.command(&["access-key", "rotate", member.0]),
-        None => _ = identities.rotate_key(by, member.0).await.unwrap(),
+        None => {
+            _ = identities
+                .rotate_key(by, KeyScope::Managed, member.0)
+                .await
+                .unwrap()
+        }
     }
     let rotated = get().await;
     assert!([400, 403].contains(&rotated.status), "{}", rotated.text());

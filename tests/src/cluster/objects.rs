@@ -207,7 +207,7 @@ async fn put_part(
                 kv.open_direct_part_stage(bucket, key.clone(), upload, declared)
                     .await
             } else {
-                kv.open_part_stage(bucket, key.clone(), upload, number, declared)
+                kv.open_part_stage(bucket, key.clone(), upload, declared)
                     .await
             };
             let stage = stage.map_err(not_started)?;

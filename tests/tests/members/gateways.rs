@@ -295,11 +295,11 @@ fn abort_through_a_gateway_or_any_node_frees_the_quota_at_once() {
                         .await
                         .unwrap();
                     let _stalled = kv
-                        .open_part_stage(&bucket, key_of(1), upload, 2, Some(500))
+                        .open_part_stage(&bucket, key_of(1), upload, Some(500))
                         .await
                         .unwrap();
                     let excess = kv
-                        .open_part_stage(&bucket, key_of(1), upload, 3, Some(1))
+                        .open_part_stage(&bucket, key_of(1), upload, Some(1))
                         .await;
                     assert!(matches!(
                         excess,

@@ -140,7 +140,6 @@ impl Kv {
         bucket: &Bucket,
         key: Bytes,
         upload: UploadId,
-        _number: u32,
         declared: Option<u64>,
     ) -> Result<StageWriter, KvError> {
         let request = StageRequest::for_part(key, declared, upload)?;

@@ -279,7 +279,7 @@ fn aborted_upload_frees_the_quota_of_stored_parts_and_parts_in_flight() {
                 .await
                 .unwrap();
         }
-        let begin = |upload, len| kv.open_part_stage(&bucket, key.clone(), upload, 201, Some(len));
+        let begin = |upload, len| kv.open_part_stage(&bucket, key.clone(), upload, Some(len));
         let _stalled = begin(aborted, 700).await.unwrap();
         let _unaffected = begin(other, 100).await.unwrap();
 

@@ -169,7 +169,7 @@ async fn objects_survive_a_restart() {
         let content = if part.len() <= kv.inline_limit() {
             NewContent::Inline(part)
         } else {
-            let opened = kv.open_part_stage(&bucket, key.clone(), upload.id, number, None);
+            let opened = kv.open_part_stage(&bucket, key.clone(), upload.id, None);
             let mut writer = opened.await.unwrap();
             writer.write(part).await.unwrap();
             NewContent::Staged(writer.finish().await.unwrap())

@@ -6,19 +6,20 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::identity::{AccessKeys, KeyAnswer, KeyRequest};
+use minikv_client::flag_values::seconds;
 use minikv_config::Environment;
 use minikv_model::auth::bearer::{self, Audience};
+use minikv_model::object::dates;
 use minikv_model::object::text::{self, Syntax};
-use minikv_model::object::{dates, span};
 use minikv_service::tenancy::identity::rows::ROOT_USER;
 use serde_json::{Value, json};
 
 use super::identity::{TenantScopeArgs, print, with_json};
-use crate::client::ClientCall;
-use crate::connection::{ConnectionArgs, Prefer, ServerConnection};
-use crate::exit::{Exit, Failure};
-use crate::objects::ls::to_the_second;
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::connection::{ConnectionArgs, Prefer, ServerConnection};
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
+use minikv_client::output::to_the_second;
 
 #[derive(Args, Debug)]
 pub struct AccessKeyArgs {
@@ -98,13 +99,6 @@ struct AccessKeyIdArgs {
     access_key_id: String,
     #[command(flatten)]
     target: Box<ConnectionArgs>,
-}
-
-/// Parses a duration such as `30d` into seconds.
-pub fn seconds(text: &str) -> Result<u64, String> {
-    let seconds = span::parse(text).map(|span| span.as_secs());
-    let seconds = seconds.filter(|seconds| *seconds > 0);
-    seconds.ok_or_else(|| "expected a number and a unit, such as 90m, 12h or 30d".to_owned())
 }
 
 pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {

@@ -13,12 +13,12 @@ use minikv_service::tenancy::audit::verify::Verified;
 use serde_json::{Value, json};
 
 use crate::arguments::time_argument;
-use crate::client::ClientCall;
-use crate::client::pages::read_list;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
 use crate::operations::cluster::ask;
-use crate::output::{Output, visible};
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::{Output, visible};
+use minikv_client::pages::read_list;
 
 const PATH: &str = "/admin/v1/audit";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,9 +6,9 @@ use minikv_admin::groups::{GroupRequest, UserGroups};
 use serde_json::Value;
 
 use super::identity::{TenantScopeArgs, print, with_json};
-use crate::client::ClientCall;
-use crate::exit::Failure;
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 pub struct GroupArgs {

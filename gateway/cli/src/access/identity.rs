@@ -8,13 +8,13 @@ use minikv_model::object::json;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::ClientCall;
-use crate::client::body::CallBody;
-use crate::client::pages::{Paged, read_list};
-use crate::connection::ConnectionArgs;
-use crate::exit::Failure;
 use crate::operations::cluster::ask;
-use crate::output::{Output, visible};
+use minikv_client::ClientCall;
+use minikv_client::body::CallBody;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
+use minikv_client::output::{Output, visible};
+use minikv_client::pages::{Paged, read_list};
 
 /// The server, and a tenant on it.
 #[derive(Args, Debug)]

@@ -9,15 +9,14 @@ use minikv_admin::providers::{IdentityProviders, ProviderFindings, ProviderReque
 use minikv_config::provider::{LdapSettings, OidcSettings, ProviderProtocol, ProviderSettings};
 use serde_json::{Value, json};
 
-use super::access_key;
 use super::identity::{print, with_json};
 use crate::arguments::value_file;
-use crate::client::ClientCall;
-use crate::confirm;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
 use crate::operations::cluster::ask;
-use crate::output::{Output, visible};
+use minikv_client::ClientCall;
+use minikv_client::confirm;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::{Output, visible};
 
 pub const PATH: &str = "/admin/v1/identity-providers";
 
@@ -150,7 +149,7 @@ struct LdapArgs {
     #[arg(long, value_name = "FILTER", requires = "group_base")]
     group_filter: Option<String>,
     /// How often to check for removed users and changed groups [default: 5m]
-    #[arg(long, value_name = "TIME", value_parser = access_key::seconds)]
+    #[arg(long, value_name = "TIME", value_parser = minikv_client::flag_values::seconds)]
     sync_interval: Option<u64>,
 }
 

@@ -25,12 +25,12 @@ use serde_json::{Value, json};
 
 use super::identity::with_json;
 use crate::arguments::value_file;
-use crate::client::{CliClient, ClientCall};
-use crate::connection::{ClientCredentials, Prefer, ServerConnection};
-use crate::exit::{Exit, Failure};
-use crate::objects::ls::to_the_second;
-use crate::output::{Output, note, visible};
 use crate::setup::env::{self, EnvArgs};
+use minikv_client::connection::{ClientCredentials, Prefer, ServerConnection};
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::to_the_second;
+use minikv_client::output::{Output, note, visible};
+use minikv_client::{CliClient, ClientCall};
 
 const PATH: &str = "/console/v1/providers";
 const BROWSER_TIMEOUT: Duration = Duration::from_secs(600);
@@ -174,7 +174,7 @@ pub(crate) fn prompt_for_secret(label: &str) -> std::io::Result<String> {
         let mut silent = before.clone();
         silent.local_modes.remove(LocalModes::ECHO);
         tcsetattr(&stdin, OptionalActions::Now, &silent)?;
-        crate::output::prompt(&format!("{label}: "));
+        minikv_client::output::prompt(&format!("{label}: "));
         let read = stdin.read_line(&mut line);
         tcsetattr(&stdin, OptionalActions::Now, &before)?;
         note("");

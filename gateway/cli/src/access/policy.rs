@@ -18,12 +18,12 @@ use serde_json::{Value, json};
 
 use super::identity::{TenantScopeArgs, print};
 use crate::arguments::value_file::read_bytes;
-use crate::client::ClientCall;
-use crate::client::body::CallBody;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
 use crate::operations::cluster::ask;
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::body::CallBody;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 pub struct PolicyArgs {

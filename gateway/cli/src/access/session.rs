@@ -7,9 +7,9 @@ use minikv_service::tenancy::identity::sign_in::SessionLine;
 use serde_json::Value;
 
 use super::identity::{TenantScopeArgs, print};
-use crate::exit::{Exit, Failure};
-use crate::objects::ls::to_the_second;
-use crate::output::Output;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
+use minikv_client::output::to_the_second;
 
 #[derive(Args, Debug)]
 pub struct SessionArgs {

@@ -5,20 +5,20 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::identity::TenantRequest;
-use minikv_admin::tenants::{SuspensionRequest, TenantList};
-use minikv_service::tenancy::identity::list::ListedTenant;
+use minikv_admin::tenants::SuspensionRequest;
 use serde_json::Value;
 
 use super::identity::{print, with_json};
 use super::tenant_purge;
-use crate::client::ClientCall;
-use crate::client::pages::read_list;
-use crate::connection::ConnectionArgs;
-use crate::exit::Failure;
-use crate::export;
-use crate::objects::ls::to_the_second;
 use crate::operations::cluster::ask;
-use crate::output::Output;
+use minikv_admin::paths::TENANTS;
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
+use minikv_client::output::to_the_second;
+use minikv_client::pages;
+use minikv_transfer::export;
 
 #[derive(Args, Debug)]
 pub struct TenantArgs {
@@ -98,19 +98,12 @@ enum TenantCommand {
     },
 }
 
-const PATH: &str = "/admin/v1/tenants";
-
 /// A request for a resource of a tenant.
 pub fn call(method: Method, tenant: &str, resource: &str) -> ClientCall {
     ClientCall::new(method)
-        .path(PATH)
+        .path(TENANTS)
         .part(tenant)
         .part(resource)
-}
-
-pub async fn list(target: &ConnectionArgs) -> Result<Vec<ListedTenant>, Failure> {
-    let TenantList { tenants } = read_list(target, ClientCall::new(Method::GET).path(PATH)).await?;
-    Ok(tenants)
 }
 
 pub async fn run(args: TenantArgs, output: Output) -> Result<(), Failure> {
@@ -120,13 +113,13 @@ pub async fn run(args: TenantArgs, output: Output) -> Result<(), Failure> {
             own_names,
             target,
         } => {
-            let call = ClientCall::new(Method::POST).path(PATH).once();
+            let call = ClientCall::new(Method::POST).path(TENANTS).once();
             let request = TenantRequest { name, own_names };
             let done: Value = ask(&target, with_json(call, &request)).await?;
             output.answer(|| format!("created tenant {}", request.name), || done)
         }
         TenantCommand::Ls { target } => {
-            let tenants = list(&target).await?;
+            let tenants = pages::tenants(&target).await?;
             let header = ["tenant", "account", "users", "created", "state"];
             print(output, header, &tenants, |tenant| {
                 let state = match &tenant.suspension {
@@ -168,7 +161,7 @@ pub async fn run(args: TenantArgs, output: Output) -> Result<(), Failure> {
             target,
         } => tenant_purge::run(&name, yes, &target, output).await,
         TenantCommand::Delete { name, target, .. } => {
-            let call = ClientCall::new(Method::DELETE).path(PATH).part(&name);
+            let call = ClientCall::new(Method::DELETE).path(TENANTS).part(&name);
             let done: Value = ask(&target, call.once()).await?;
             output.answer(|| format!("deleted tenant {name}"), || done)
         }

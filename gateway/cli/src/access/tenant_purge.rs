@@ -11,12 +11,12 @@ use minikv_service::ops::purge_tenant::{LockedVersions, PurgePlan, PurgeRequest,
 
 use super::identity::with_json;
 use super::tenant;
-use crate::client::{CliClient, ClientCall};
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
-use crate::objects::ls::to_the_second;
-use crate::output::{Output, fields, note, visible};
-use crate::{confirm, interrupt};
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::to_the_second;
+use minikv_client::output::{Output, fields, note, visible};
+use minikv_client::{CliClient, ClientCall};
+use minikv_client::{confirm, interrupt};
 
 const REPEAT: &str = "repeat the command to continue";
 

@@ -6,10 +6,10 @@ use minikv_admin::identity::{UserRequest, Users};
 use serde_json::Value;
 
 use super::identity::{TenantScopeArgs, print, with_json};
-use crate::client::ClientCall;
-use crate::exit::Failure;
-use crate::objects::ls::to_the_second;
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
+use minikv_client::output::to_the_second;
 
 #[derive(Args, Debug)]
 pub struct UserArgs {

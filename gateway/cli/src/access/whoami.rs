@@ -5,10 +5,10 @@ use http::Method;
 use minikv_admin::whoami::OwnIdentity;
 use serde_json::json;
 
-use crate::client::{CliClient, ClientCall};
-use crate::connection::{ConnectionArgs, ServerConnection};
-use crate::exit::Failure;
-use crate::output::{Output, fields};
+use minikv_client::connection::{ConnectionArgs, ServerConnection};
+use minikv_client::exit::Failure;
+use minikv_client::output::{Output, fields};
+use minikv_client::{CliClient, ClientCall};
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  minikv whoami\n  minikv whoami --profile prod")]

@@ -5,8 +5,8 @@
 use std::ffi::OsString;
 
 use super::{help, leading_options};
-use crate::exit::{Exit, Failure};
-use crate::output::Output;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
 
 /// Commands of other S3 tools, and what to run instead.
 const OF_OTHER_TOOLS: [(&[&str], &str); 6] = [

@@ -12,12 +12,11 @@ use std::ffi::OsString;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command};
-use minikv_config::users::is_word;
-use minikv_model::object::name::split_tenant;
+use minikv_client::flag_values::{qualified, tenant_name};
 
 use crate::buckets::bucket::bucket_name;
-use crate::connection::{split_bucket, strip_scheme};
-use crate::objects::copy::CopyLocation;
+use minikv_client::connection::{split_bucket, strip_scheme};
+use minikv_transfer::objects::copy::CopyLocation;
 
 const FLAG: &str = "bucket_tenant";
 
@@ -98,14 +97,6 @@ pub(crate) fn with_flag(root: Command) -> Command {
     })
 }
 
-pub fn tenant_name(text: &str) -> Result<String, &'static str> {
-    if is_word(text) {
-        Ok(text.to_owned())
-    } else {
-        Err("a tenant name has 1 to 128 letters, digits or any of `-_.@+`")
-    }
-}
-
 /// Parses a command line. If it has the flag, parses it again with the tenant in each bucket name.
 pub fn parse(root: Command, words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     // Copying the tree of commands is slow.
@@ -172,18 +163,6 @@ fn with_tenant(arg: Arg, syntax: Syntax, tenant: String) -> Arg {
     arg.value_parser(move |text: &str| -> Result<CopyLocation, String> {
         Ok(parse_location(&rewrite(text)?)?)
     })
-}
-
-/// Returns `TENANT:BUCKET`. Fails if `bucket` already names another tenant.
-pub fn qualified(tenant: &str, bucket: &str) -> Result<String, String> {
-    match split_tenant(bucket) {
-        None if bucket.is_empty() => Err("the bucket name is missing".to_owned()),
-        None => Ok(format!("{tenant}:{bucket}")),
-        Some((named, _)) if named == tenant => Ok(bucket.to_owned()),
-        Some((named, _)) => Err(format!(
-            "{bucket} names the tenant {named}, but --tenant is {tenant}"
-        )),
-    }
 }
 
 #[cfg(test)]

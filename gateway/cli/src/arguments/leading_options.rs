@@ -7,7 +7,7 @@ use std::ffi::OsString;
 
 use clap::{Args, Command};
 
-use crate::connection::ConnectionArgs;
+use minikv_client::connection::ConnectionArgs;
 
 /// Moves such options behind the last word of the command. `words` starts with the program name.
 pub(crate) fn move_behind_command(root: &Command, mut words: Vec<OsString>) -> Vec<OsString> {

@@ -2,8 +2,6 @@
 
 pub(crate) mod argument_errors;
 pub(crate) mod bucket_tenant;
-pub(crate) mod condition;
-pub(crate) mod drive_list;
 pub(crate) mod help;
 pub(crate) mod leading_options;
 pub(crate) mod path_flags;

@@ -97,7 +97,7 @@ mod tests {
         let logged = dates::log_date(SECONDS);
         for text in [
             dates::rfc3339(MS),
-            crate::objects::ls::to_the_second(&dates::rfc3339(MS)),
+            minikv_client::output::to_the_second(&dates::rfc3339(MS)),
             dates::http_date(SECONDS),
             dates::amz_date(SECONDS),
             dates::dashed(SECONDS),

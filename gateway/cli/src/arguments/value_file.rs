@@ -5,7 +5,7 @@ use std::path::Path;
 
 use minikv_model::object::text::{self, Syntax};
 
-use crate::exit::{Exit, Failure};
+use minikv_client::exit::{Exit, Failure};
 
 /// Reads a file, or standard input if the path is `-`.
 pub fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {

@@ -11,11 +11,11 @@ use minikv_model::object::compression::Codec;
 use minikv_model::object::name::is_tenant_bucket;
 
 use super::{bucket_grant, bucket_snapshot, rewind, versioning};
-use crate::client::{CliClient, ClientCall};
-use crate::connection::{ConnectionArgs, Prefer, ServerConnection, strip_scheme};
-use crate::exit::{Exit, Failure};
-use crate::objects::ls::to_the_second;
-use crate::output::Output;
+use minikv_client::connection::{ConnectionArgs, Prefer, ServerConnection, strip_scheme};
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
+use minikv_client::output::to_the_second;
+use minikv_client::{CliClient, ClientCall};
 
 #[derive(Args, Debug)]
 pub struct BucketArgs {
@@ -245,7 +245,7 @@ async fn compression(
 ) -> Result<(), Failure> {
     let target = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
     let client = CliClient::admin(target)?;
-    let call = |method| bucket_snapshot::bucket_call(method, name, "compression");
+    let call = |method| minikv_client::bucket_snapshots::bucket_call(method, name, "compression");
     let call = match set {
         None => call(Method::GET),
         Some(word) => call(Method::PUT).query("to", &word),

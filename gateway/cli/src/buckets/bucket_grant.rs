@@ -6,10 +6,10 @@ use minikv_model::object::name::split_tenant;
 use minikv_service::tenancy::identity::bucket_grants::{AccessLevel, BucketGrant};
 
 use crate::access::identity::TenantScopeArgs;
-use crate::arguments::bucket_tenant::qualified;
-use crate::exit::{Exit, Failure};
 use crate::operations::cluster::ask;
-use crate::output::Output;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::flag_values::qualified;
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("level").required(true)), after_help = "\

@@ -1,18 +1,19 @@
-//! `minikv bucket snapshot`, and the lookup behind the `--snapshot` flag of other commands.
+//! `minikv bucket snapshot`: creates, schedules, lists and deletes snapshots.
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use http::Method;
-use minikv_service::declared::DeclaredSchedule;
-use minikv_service::ops::bucket_snapshots::{ListedSnapshot, SnapshotList, SnapshotOpError};
+use minikv_client::bucket_snapshots::{bucket_call, read};
+use minikv_declared::DeclaredSchedule;
+use minikv_service::ops::bucket_snapshots::ListedSnapshot;
 use serde_json::json;
 
 use crate::access::identity;
-use crate::client::{CliClient, ClientCall};
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
-use crate::objects::ls::to_the_second;
-use crate::output::{Output, note};
+use minikv_client::CliClient;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
+use minikv_client::output::to_the_second;
+use minikv_client::output::{Output, note};
 
 #[derive(Args, Debug)]
 pub struct BucketSnapshotArgs {
@@ -78,53 +79,6 @@ impl SnapshotBucket {
     fn client(&self) -> Result<CliClient, Failure> {
         CliClient::admin(self.target.connection()?)
     }
-}
-
-pub(crate) fn bucket_call(method: Method, bucket: &str, resource: &str) -> ClientCall {
-    ClientCall::new(method)
-        .service("minikv")
-        .path("/admin/v1/buckets")
-        .part(bucket)
-        .part(resource)
-}
-
-/// The call fails if another snapshot has taken the name.
-pub(crate) fn snapshot_call(
-    method: Method,
-    bucket: &str,
-    snapshot: &ListedSnapshot,
-    operation: &str,
-) -> ClientCall {
-    bucket_call(method, bucket, "snapshots")
-        .part(&snapshot.name)
-        .part(operation)
-        .query("id", &snapshot.id)
-}
-
-async fn read(client: &CliClient, bucket: &str, prefix: &str) -> Result<SnapshotList, Failure> {
-    client
-        .send_json(bucket_call(Method::GET, bucket, "snapshots").query("prefix", prefix))
-        .await
-}
-
-/// Looks up a snapshot for a command that reads the keys under `prefix`.
-pub async fn find(
-    client: &CliClient,
-    bucket: &str,
-    prefix: &str,
-    name: &str,
-) -> Result<ListedSnapshot, Failure> {
-    let mut all = read(client, bucket, prefix).await?.snapshots.into_iter();
-    all.find(|snapshot| snapshot.name == name).ok_or_else(|| {
-        let error = SnapshotOpError::NotFound {
-            bucket: bucket.to_owned(),
-            name: name.to_owned(),
-        };
-        Failure {
-            code: Some("NoSuchSnapshot".to_owned()),
-            ..Failure::new(Exit::NotFound, error.to_string())
-        }
-    })
 }
 
 pub(crate) async fn warn_of_schedule(

@@ -10,11 +10,11 @@ use minikv_admin::metering::ROUTE;
 use minikv_service::tenancy::metering::{MeteredTenant, MeteringReport, Month};
 use serde_json::json;
 
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
 use crate::operations::cluster::ask;
-use crate::output::{Output, note};
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::{Output, note};
 
 const COLUMNS: [&str; 6] = [
     "tenant",

@@ -14,12 +14,12 @@ use serde_json::Value;
 
 use crate::access::identity::{print, with_json};
 use crate::arguments::value_file;
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
-use crate::objects::ls::to_the_second;
 use crate::operations::cluster::ask;
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
+use minikv_client::output::to_the_second;
 
 #[derive(Args, Debug)]
 pub struct NotifyTargetArgs {

@@ -12,11 +12,11 @@ use serde_json::json;
 
 use super::rate_limits::{self, RateArgs};
 use super::usage::{all, amounts, limit_of, line};
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
 use crate::operations::cluster::ask;
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 pub struct QuotaArgs {

@@ -3,16 +3,14 @@
 use clap::Args;
 use http::Method;
 use minikv_admin::rate_limits::{AllRateLimits, TenantRateLimits};
-use minikv_config::Environment;
 use minikv_config::size::{ByteRate, parse_rate};
 use minikv_model::auth::canonical::encode;
-use minikv_service::tenancy::rates::RateChange;
 
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
 use crate::operations::cluster::ask;
 use crate::operations::status::size;
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
 
 const PATH: &str = "/admin/v1/rate-limits";
 
@@ -24,30 +22,6 @@ pub struct RateArgs {
     /// Maximum upload and download rate of a tenant, on each server, such as 100MB/s or 1Gbit/s; 0 removes the limit
     #[arg(long, value_name = "RATE", value_parser = parse_rate, conflicts_with = "bucket")]
     bandwidth: Option<ByteRate>,
-}
-
-/// The bytes per second that `--bandwidth` or its variable allows a transfer. 0 means no limit.
-pub(crate) fn transfer_limit(
-    flag: Option<&ByteRate>,
-    environment: &Environment,
-) -> Result<u64, Failure> {
-    const VARIABLE: &str = "MINIKV_BANDWIDTH";
-    let rate = match (flag, environment.get(VARIABLE)) {
-        (None, Some(text)) => Some(
-            parse_rate(text)
-                .map_err(|why| Failure::new(Exit::Usage, format!("{VARIABLE}: {why}")))?,
-        ),
-        _ => flag.cloned(),
-    };
-    let rate = rate.map_or(0, |rate| rate.bytes_per_second);
-    let change = RateChange {
-        requests_per_second: None,
-        bytes_per_second: Some(rate),
-    };
-    match change.apply(Default::default()) {
-        Ok(_) => Ok(rate),
-        Err(too_low) => Err(Failure::new(Exit::Usage, too_low.to_string())),
-    }
 }
 
 impl RateArgs {

@@ -8,13 +8,13 @@ use minikv_service::ops::replication::{LinkLine, ReplicationChange, Resync};
 use serde_json::json;
 
 use crate::access::identity::print;
-use crate::client::ClientCall;
-use crate::client::pages::read_list;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
-use crate::objects::ls::to_the_second;
 use crate::operations::cluster::ask;
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
+use minikv_client::output::to_the_second;
+use minikv_client::pages::read_list;
 
 #[derive(Args, Debug)]
 pub struct ReplicationArgs {

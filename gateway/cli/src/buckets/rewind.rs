@@ -9,13 +9,14 @@ use minikv_service::ops::point_in_time::{RewindAction, RewindChange, RewindStep}
 use serde::Serialize;
 use serde_json::json;
 
-use super::bucket_snapshot::{self, bucket_call, snapshot_call};
+use super::bucket_snapshot;
 use crate::arguments::time_argument;
-use crate::client::{CliClient, ClientCall};
-use crate::connection::{ConnectionArgs, split_bucket};
-use crate::exit::{Exit, Failure};
-use crate::output::{Output, note, visible};
-use crate::{confirm, interrupt};
+use minikv_client::bucket_snapshots::{self, bucket_call, snapshot_call};
+use minikv_client::connection::{ConnectionArgs, split_bucket};
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::{Output, note, visible};
+use minikv_client::{CliClient, ClientCall};
+use minikv_client::{confirm, interrupt};
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("moment").required(true)), after_help = "\
@@ -188,7 +189,7 @@ pub async fn run(args: RewindArgs, output: Output) -> Result<(), Failure> {
     let client = CliClient::admin(connection.clone())?;
     let (bucket, prefix) = args.bucket_and_prefix();
     let snapshot = match &args.snapshot {
-        Some(name) => Some(bucket_snapshot::find(&client, bucket, prefix, name).await?),
+        Some(name) => Some(bucket_snapshots::find(&client, bucket, prefix, name).await?),
         None => None,
     };
     if let Some(warning) = prefix_warning(prefix) {

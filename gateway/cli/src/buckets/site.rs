@@ -10,11 +10,11 @@ use serde_json::Value;
 use super::notify_target::{AllowedTenantsArgs, allowed_tenants, reported_tenants};
 use crate::access::identity::{print, with_json};
 use crate::arguments::value_file;
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::Failure;
 use crate::operations::cluster::ask;
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 pub struct SiteArgs {

@@ -7,12 +7,12 @@ use minikv_service::store::Limit;
 use serde_json::json;
 
 use super::monthly_usage::{self, MonthArgs};
-use crate::client::ClientCall;
-use crate::client::pages::read_list;
-use crate::connection::ConnectionArgs;
-use crate::exit::Failure;
 use crate::operations::status::size;
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
+use minikv_client::pages::read_list;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

@@ -3,10 +3,10 @@
 use clap::{Args, ValueEnum};
 use http::Method;
 
-use crate::client::{CliClient, ClientCall};
-use crate::connection::ConnectionArgs;
-use crate::exit::Failure;
-use crate::output::Output;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
+use minikv_client::{CliClient, ClientCall};
 
 #[derive(Args, Debug)]
 #[command(

@@ -7,11 +7,11 @@ use minikv_model::object::dates::rfc3339;
 use serde_json::json;
 
 use super::cluster::ask;
-use crate::client::ClientCall;
-use crate::confirm::agrees;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::confirm::agrees;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 pub struct ClockArgs {

@@ -14,10 +14,10 @@ use super::cluster_status;
 use super::impact::warn_and_send;
 use super::recover_cluster as recover;
 use super::token::{self, TokenArgs};
-use crate::client::{CliClient, ClientCall};
-use crate::connection::{ConnectionArgs, Prefer, ServerConnection};
-use crate::exit::{Exit, Failure};
-use crate::output::Output;
+use minikv_client::connection::{ConnectionArgs, Prefer, ServerConnection};
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
+use minikv_client::{CliClient, ClientCall};
 
 #[derive(Args, Debug)]
 pub struct ClusterArgs {

@@ -9,9 +9,9 @@ use minikv_server::cluster::initial::{NodeReport, PeerProbe, ProbeError};
 
 use super::cluster::status;
 use super::cluster_status::{is_drained, node_notes};
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
-use crate::output::{Output, note, visible};
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::{Output, note, visible};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How many requests in a row may find the cluster unavailable.

@@ -5,8 +5,8 @@ use minikv_admin::cluster::{ClusterStatus, GroupLine, NodeLine, clock_error};
 use minikv_admin::drives::waits_for_drives;
 
 use super::status::size;
-use crate::exit::{Exit, Failure};
-use crate::output::visible;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::visible;
 
 /// Shown in a cell whose value is unknown.
 const UNKNOWN: &str = "-";

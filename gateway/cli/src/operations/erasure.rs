@@ -15,10 +15,10 @@ use serde_json::json;
 use super::cluster::ask;
 use super::impact::warn_and_send;
 use super::status::size;
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
-use crate::output::{Output, visible};
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::{Output, visible};
 
 pub(crate) const PATH: &str = "/admin/v1/erasure";
 const STATUS: &str = "minikv erasure status";

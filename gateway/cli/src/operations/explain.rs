@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use super::cluster::ask;
 use crate::access::audit::{find, line, who};
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
-use crate::output::{Output, visible};
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::{Output, visible};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

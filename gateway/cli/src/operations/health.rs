@@ -8,10 +8,10 @@ use http::{Method, StatusCode};
 use minikv_config::Environment;
 use minikv_model::object::span;
 
-use crate::client::{CliClient, ClientCall};
-use crate::connection::{ConnectionArgs, Prefer, ServerConnection};
-use crate::exit::{Exit, Failure};
-use crate::output::Output;
+use minikv_client::connection::{ConnectionArgs, Prefer, ServerConnection};
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
+use minikv_client::{CliClient, ClientCall};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_WAIT: Duration = Duration::from_secs(60);

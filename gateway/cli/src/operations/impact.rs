@@ -7,10 +7,10 @@ use serde_json::json;
 
 use super::cluster::ask;
 use super::erasure;
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::Failure;
-use crate::output::{Output, note, visible};
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
+use minikv_client::output::{Output, note, visible};
 
 /// Prints the server's warnings about a change, and then sends the `call` that makes it.
 pub(crate) async fn warn_and_send<T: DeserializeOwned>(

@@ -15,11 +15,11 @@ use minikv_admin::maintenance::{Damage, Upkeep};
 use minikv_config::{Environment, sources};
 
 use super::status::size;
-use crate::client::{CliClient, ClientCall};
-use crate::connection::{ConnectionArgs, Prefer, ServerConnection};
-use crate::exit::{Exit, Failure};
-use crate::output::Output;
-use crate::standby;
+use minikv_client::connection::{ConnectionArgs, Prefer, ServerConnection};
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
+use minikv_client::{CliClient, ClientCall};
+use minikv_transfer::standby;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -72,9 +72,9 @@ pub struct CompactArgs {
 
 pub async fn verify(args: VerifyArgs, output: Output) -> Result<(), Failure> {
     let task = if args.deep { "verify-deep" } else { "verify" };
-    let (done, fix) = if standby::local::selected_by(&args.target)?.is_some() {
+    let (done, fix) = if minikv_client::local_standby::selected_by(&args.target)?.is_some() {
         let dir = sources::data_dir(args.target.data_dir.as_deref(), &Environment::of_process())?;
-        Box::pin(standby::verify::run(&dir, args.deep, output)).await?
+        standby::verify::run(&dir, args.deep, output).await?
     } else {
         (finish(task, &args.target, output).await?, "minikv repair")
     };

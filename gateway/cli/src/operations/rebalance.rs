@@ -9,11 +9,11 @@ use minikv_admin::rebalance::Rebalance;
 use serde_json::json;
 
 use super::cluster::{ask, status};
-use crate::client::ClientCall;
-use crate::confirm::agrees;
-use crate::connection::ConnectionArgs;
-use crate::exit::Failure;
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::confirm::agrees;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
 
 const PATH: &str = "/admin/v1/cluster/rebalance";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

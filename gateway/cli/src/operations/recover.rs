@@ -12,8 +12,8 @@ use minikv_node::{NodeOptions, RecoverError, Recovery, StartError, recover, reco
 use minikv_server::data_dir::{Access, DataDir};
 use minikv_server::lock_holder;
 
-use crate::exit::{Exit, Failure, chain};
-use crate::output::Output;
+use minikv_client::exit::{Exit, Failure, chain};
+use minikv_client::output::Output;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -44,7 +44,7 @@ pub struct RecoverArgs {
 
 pub fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     let data_dir = sources::data_dir(args.data_dir.as_deref(), &Environment::of_process())?;
-    crate::standby::local::refuse(&data_dir)?;
+    minikv_client::local_standby::refuse(&data_dir)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

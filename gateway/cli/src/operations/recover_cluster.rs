@@ -14,10 +14,10 @@ use serde_json::json;
 
 use super::cluster::{ask, node_id};
 use super::status::size;
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
 
 const MOVE_DRIVES: &str = "if drives of the lost nodes are intact, move them to a surviving node and run `minikv drive add PATH`";
 

@@ -9,11 +9,11 @@ use minikv_config::Environment;
 pub(crate) use minikv_model::object::byte_size::size;
 
 use super::erasure::finding_text;
-use crate::client::{CliClient, ClientCall, expiry};
-use crate::connection::{ConnectionArgs, Prefer, ServerConnection};
-use crate::exit::{Exit, Failure};
-use crate::output::{Output, visible};
-use crate::standby::local;
+use minikv_client::connection::{ConnectionArgs, Prefer, ServerConnection};
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::local_standby;
+use minikv_client::output::{Output, visible};
+use minikv_client::{CliClient, ClientCall, expiry};
 
 #[derive(Args, Debug)]
 #[command(
@@ -25,10 +25,10 @@ pub struct StatusArgs {
 }
 
 pub async fn run(args: StatusArgs, output: Output) -> Result<(), Failure> {
-    if let Some(status) = local::selected_by(&args.target)? {
+    if let Some(status) = local_standby::selected_by(&args.target)? {
         return output.answer(
-            || local::text(&status),
-            || serde_json::json!({ "standby": local::json(&status) }),
+            || local_standby::text(&status),
+            || serde_json::json!({ "standby": local_standby::json(&status) }),
         );
     }
     let target = ServerConnection::find(

@@ -9,10 +9,10 @@ use minikv_model::object::dates;
 use serde_json::json;
 
 use super::cluster::{PATH, ask, invite};
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::Failure;
-use crate::output::Output;
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 pub struct TokenArgs {

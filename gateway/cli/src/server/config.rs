@@ -6,8 +6,8 @@ use minikv_config::values::SettingValues;
 use minikv_config::{Environment, example, load};
 
 use super::ServerArgs;
-use crate::exit::Failure;
-use crate::output::{Output, print};
+use minikv_client::exit::Failure;
+use minikv_client::output::{Output, print};
 
 #[derive(Args, Debug)]
 pub struct ConfigArgs {

@@ -7,8 +7,8 @@ use minikv_config::{Environment, sources};
 use minikv_server::credentials;
 use minikv_server::data_dir::locate;
 
-use crate::exit::{Exit, Failure};
-use crate::output::Output;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 pub struct CredentialsArgs {
@@ -32,7 +32,7 @@ enum CredentialsCommand {
 pub fn run(args: &CredentialsArgs, output: Output) -> Result<(), Failure> {
     let CredentialsCommand::Show { data_dir } = &args.what;
     let data_dir = sources::data_dir(data_dir.as_deref(), &Environment::of_process())?;
-    crate::standby::local::refuse(&data_dir)?;
+    minikv_client::local_standby::refuse(&data_dir)?;
     let data_dir = locate(&data_dir)?;
     let path = credentials::path(&data_dir);
     let file = credentials::read(&data_dir)

@@ -25,10 +25,10 @@ use minikv_server::credentials;
 use minikv_server::shutdown::Signals;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
 use crate::operations::cluster;
-use crate::output::Output;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -187,7 +187,7 @@ impl DevNode {
 }
 
 pub async fn run(args: DevClusterArgs, output: Output) -> Result<(), Failure> {
-    crate::arguments::drive_list::one_directory("--dir", &args.dir)?;
+    minikv_client::drive_list::one_directory("--dir", &args.dir)?;
     let can_be_listed = args
         .dir
         .to_str()

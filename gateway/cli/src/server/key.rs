@@ -12,8 +12,8 @@ use minikv_server::keyring::{self, KeyringError};
 use minikv_server::kms::Kms;
 use minikv_server::kms::change::{RingChange, RingChangeError};
 
-use crate::exit::{Exit, Failure};
-use crate::output::Output;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 pub struct KeyArgs {
@@ -151,7 +151,7 @@ impl KeyringArgs {
             return kms.change(&named.into(), change).await.map_err(failed);
         }
         let path = self.data_dir(environment)?;
-        crate::standby::local::refuse(&path)?;
+        minikv_client::local_standby::refuse(&path)?;
         let data_dir = DataDir::of_stopped_node(&path, Access::Write).await?;
         let changed = kms
             .change(&keyring::file_in(&data_dir.root, None), change)

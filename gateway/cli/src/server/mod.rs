@@ -16,8 +16,8 @@ use minikv_config::sources::ConfigArguments;
 use minikv_config::{Environment, SettingOrigin, load, minio};
 use minikv_server::{self as serve, banner::Ready};
 
-use super::exit::{Exit, Failure, chain};
-use super::output::Output;
+use minikv_client::exit::{Exit, Failure, chain};
+use minikv_client::output::Output;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -258,9 +258,11 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
     // A drive that hangs must not block the start, so drives are checked later.
     if loaded.config.role == minikv_config::ServerRole::Node && !loaded.drives.hold_data_dir {
         // With this exit code, systemd does not retry.
-        crate::standby::local::refuse(&loaded.config.data_dir).map_err(|failure| Failure {
-            exit: Exit::Config,
-            ..failure
+        minikv_client::local_standby::refuse(&loaded.config.data_dir).map_err(|failure| {
+            Failure {
+                exit: Exit::Config,
+                ..failure
+            }
         })?;
     }
     let ready = match (command.args.quiet, output.json) {

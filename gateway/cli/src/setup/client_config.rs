@@ -4,9 +4,9 @@ use clap::{Args, ValueEnum};
 use minikv_config::client_snippets::{Access, Endpoint, SnippetClient, snippet};
 
 use super::env;
-use crate::connection::ConnectionArgs;
-use crate::exit::Failure;
-use crate::output::Output;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 #[command(

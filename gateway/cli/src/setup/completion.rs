@@ -3,8 +3,8 @@
 use clap::Args;
 use clap_complete::Shell;
 
-use crate::exit::Failure;
-use crate::output::Output;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

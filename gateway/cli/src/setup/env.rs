@@ -5,11 +5,11 @@ use minikv_config::Environment;
 use minikv_config::client_snippets::shell_quoted;
 use minikv_server::credentials;
 
-use crate::client::endpoint::Endpoint;
-use crate::client::same_store;
-use crate::connection::{ConnectionArgs, Prefer, ServerConnection};
-use crate::exit::Failure;
-use crate::output::Output;
+use minikv_client::connection::{ConnectionArgs, Prefer, ServerConnection};
+use minikv_client::endpoint::Endpoint;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
+use minikv_client::same_store;
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  eval \"$(minikv env)\"\n  minikv env --shell fish | source")]

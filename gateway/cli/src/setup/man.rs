@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::exit::Failure;
-use crate::output::Output;
+use minikv_client::exit::Failure;
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  minikv man ~/.local/share/man/man1 && man minikv-put")]
@@ -17,7 +17,7 @@ pub struct ManArgs {
 
 pub fn run(args: &ManArgs, output: Output) -> Result<(), Failure> {
     let directory =
-        &crate::arguments::drive_list::one_directory("the output directory", &args.directory)?;
+        &minikv_client::drive_list::one_directory("the output directory", &args.directory)?;
     let written = std::fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(crate::command(), directory));
     written.map_err(|cause| {

@@ -1,26 +1,22 @@
-//! `minikv profile`: saved servers, one file each in `~/.config/minikv/profiles`.
+//! `minikv profile`: saves, lists and deletes profiles.
 //!
-//! Always true: only its owner can read a profile, and no message quotes one, because it has a secret.
-//!
-//! Elsewhere: the AWS profiles of other stores (`profile`).
+//! Always true: only its owner can read a profile.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use minikv_config::{Environment, Secret, text_file};
-use minikv_model::object::text::Syntax;
+use minikv_client::saved_profile::{ServerProfile, directory, inaccessible, path_of, read};
+use minikv_config::Environment;
 use minikv_server::atomic_file;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::access::{identity, login};
 use crate::arguments::value_file;
-use crate::client::endpoint::Endpoint;
-use crate::client::port_pair::{self, AddressSource, SourceKind};
-use crate::connection::{ClientCredentials, ConnectionArgs, DEFAULT_REGION, ServerConnection};
-use crate::exit::{Exit, Failure};
-use crate::output::Output;
+use minikv_client::connection::DEFAULT_REGION;
+use minikv_client::endpoint::Endpoint;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::Output;
 
 #[derive(Args, Debug)]
 pub struct ProfileArgs {
@@ -71,106 +67,6 @@ struct NewProfile {
     /// Region of the server
     #[arg(long, value_name = "REGION", default_value = DEFAULT_REGION)]
     region: String,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct ServerProfile {
-    endpoint: String,
-    http_endpoint: String,
-    access_key: String,
-    secret_key: String,
-    ca_cert: Option<PathBuf>,
-    region: Option<String>,
-}
-
-fn directory(environment: &Environment) -> Result<PathBuf, Failure> {
-    let variable = |name| {
-        environment
-            .get(name)
-            .map(PathBuf::from)
-            .filter(|path| path.is_absolute())
-    };
-    let base = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
-    Ok(base
-        .ok_or_else(|| {
-            Failure::new(
-                Exit::Config,
-                "profiles need HOME or XDG_CONFIG_HOME to be set",
-            )
-        })?
-        .join("minikv/profiles"))
-}
-
-fn path_of(name: &str, environment: &Environment) -> Result<PathBuf, Failure> {
-    if name.is_empty()
-        || !name
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
-    {
-        return Err(Failure::new(
-            Exit::Usage,
-            format!("{name:?} is not a profile name; use letters, digits, `-` and `_`"),
-        ));
-    }
-    Ok(directory(environment)?.join(format!("{name}.toml")))
-}
-
-fn inaccessible(path: &Path, cause: &std::io::Error) -> Failure {
-    if cause.kind() == ErrorKind::NotFound {
-        let name = path.file_stem().unwrap_or_default().display();
-        return Failure::new(Exit::Config, format!("profile {name} does not exist"))
-            .fix("minikv profile ls");
-    }
-    Failure::io(format!("cannot access {}", path.display()), cause)
-}
-
-fn read(path: &Path) -> Result<ServerProfile, Failure> {
-    let text = text_file::read(path, Syntax::Plain).map_err(|cause| inaccessible(path, &cause))?;
-    toml::from_str(&text).map_err(|error| {
-        let line = 1 + text
-            .bytes()
-            .take(error.span().unwrap_or_default().start)
-            .filter(|byte| *byte == b'\n')
-            .count();
-        Failure::new(
-            Exit::Config,
-            format!(
-                "{}:{line}: a field is invalid, unknown or missing",
-                path.display()
-            ),
-        )
-        .fix("replace the profile with minikv profile add")
-    })
-}
-
-/// The profile's server, with any flags taking precedence.
-pub fn connection(
-    name: &str,
-    flags: &ConnectionArgs,
-    environment: &Environment,
-    data_dir: PathBuf,
-) -> Result<ServerConnection, Failure> {
-    let profile = read(&path_of(name, environment)?)?;
-    let keys = flags.keys().unwrap_or(ClientCredentials {
-        access_key: profile.access_key,
-        secret_key: Secret::new(profile.secret_key),
-        session_token: None,
-        from: format!("profile {name}"),
-    });
-    let saved = AddressSource {
-        s3: Some(&profile.endpoint),
-        http: Some(&profile.http_endpoint),
-        kind: SourceKind::User,
-    };
-    let (s3, http) = port_pair::choose(&[flags.addresses(), saved])?;
-    let ca_cert = flags.ca_cert.as_deref().or(profile.ca_cert.as_deref());
-    Ok(ServerConnection {
-        http,
-        misses_http: flags.endpoint.is_some() && flags.http_endpoint.is_none(),
-        data_dir,
-        ..ServerConnection::other(s3, keys, profile.region, ca_cert, environment)
-    })
 }
 
 pub fn run(args: ProfileArgs, output: Output) -> Result<(), Failure> {

@@ -132,10 +132,7 @@ pub async fn get_bucket_encryption(
 }
 
 /// Rejects an unknown key, because it would make every later write fail.
-pub(super) fn check_master_key(
-    ctx: &OpContext,
-    default: Option<&BucketDefault>,
-) -> Result<(), OpError> {
+pub fn check_master_key(ctx: &OpContext, default: Option<&BucketDefault>) -> Result<(), OpError> {
     let ring = ctx.ring();
     let found = match default.map(|default| &default.method) {
         None => return Ok(()),
@@ -245,7 +242,7 @@ pub(super) async fn change_settings(
     .await
 }
 
-pub(super) fn settings_of(bucket: &Bucket) -> Result<BucketSettings, OpError> {
+pub fn settings_of(bucket: &Bucket) -> Result<BucketSettings, OpError> {
     BucketSettings::decode(&bucket.settings).map_err(|error| damaged_settings(bucket, error))
 }
 

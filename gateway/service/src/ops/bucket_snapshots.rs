@@ -17,7 +17,7 @@ use minikv_model::object::dates;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::declared::DeclaredSchedule;
+use super::snapshot_schedule::DeclaredSchedule;
 use crate::ops::authorize::{self, AuthorizedBucket};
 use crate::ops::{OpContext, OpError, VersionName, VersionRef};
 use crate::tenancy::bucket::BucketRef;
@@ -179,7 +179,7 @@ async fn read(bucket: &AuthorizedBucket<'_>) -> Result<BucketSnapshots, OpError>
 }
 
 /// What must be removed before a bucket is deleted or its versioning is suspended, and how.
-pub(super) fn describe_obstacle(bucket: &str, stored: &BucketSnapshots) -> Option<String> {
+pub fn describe_obstacle(bucket: &str, stored: &BucketSnapshots) -> Option<String> {
     let unschedule = stored
         .schedule
         .map(|_| format!("run `minikv bucket snapshot schedule {bucket} --off`"));

@@ -32,7 +32,7 @@ pub async fn put_bucket_website(
     change_settings(&bucket, |settings| settings.website = Some(website.clone())).await
 }
 
-pub(super) fn check_website(website: &Website, is_in_tenant_namespace: bool) -> Result<(), String> {
+pub fn check_website(website: &Website, is_in_tenant_namespace: bool) -> Result<(), String> {
     if is_in_tenant_namespace {
         return Err("A bucket in a tenant's own namespace cannot be a website, because anonymous users cannot address it".to_owned());
     }

@@ -43,7 +43,7 @@ pub async fn get_bucket_lifecycle(
     Ok(settings_of(&bucket)?.lifecycle)
 }
 
-pub(super) fn check_rules_size(rules: Option<&Lifecycle>) -> Result<(), OpError> {
+pub fn check_rules_size(rules: Option<&Lifecycle>) -> Result<(), OpError> {
     let alone = BucketSettings {
         lifecycle: rules.cloned(),
         ..BucketSettings::default()

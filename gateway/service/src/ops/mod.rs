@@ -5,7 +5,6 @@
 
 mod abort_multipart_upload;
 pub mod access_logs;
-pub mod apply;
 mod authorize;
 mod batch;
 #[cfg(test)]
@@ -13,9 +12,9 @@ mod batch_tests;
 mod bucket_acl;
 mod bucket_logging;
 mod bucket_policy;
-mod bucket_settings;
+pub mod bucket_settings;
 pub mod bucket_snapshots;
-mod bucket_website;
+pub mod bucket_website;
 mod complete_multipart_upload;
 #[cfg(test)]
 mod confirmation_tests;
@@ -40,7 +39,7 @@ mod get_object_tagging;
 mod head_bucket;
 mod head_object;
 mod imported;
-mod lifecycle;
+pub mod lifecycle;
 mod list_buckets;
 mod list_details;
 mod list_multipart_uploads;
@@ -63,7 +62,7 @@ mod public_access;
 pub mod purge_tenant;
 mod put_object;
 mod put_object_tagging;
-mod quotas;
+pub mod quotas;
 mod range;
 mod rate_limits;
 mod reading;
@@ -71,6 +70,7 @@ mod remaining_ttl;
 mod renew_object;
 pub mod replication;
 mod restore_object;
+pub mod snapshot_schedule;
 pub mod stored_secrets;
 mod transact;
 mod upload_part;
@@ -288,7 +288,7 @@ impl OpContext {
     }
 
     /// The object ownership of a new bucket if the request does not specify one.
-    pub(crate) fn default_ownership(&self) -> Ownership {
+    pub fn default_ownership(&self) -> Ownership {
         self.default_ownership
     }
 

@@ -60,7 +60,7 @@ fn failed(error: KvError) -> OpError {
 
 /// Only root may see all tenants. The HTTP port acts as root for callers whose policies allow it
 /// (`http::actions`).
-pub(super) async fn open<'a>(
+pub async fn open<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
     action: Action,

@@ -43,7 +43,7 @@ pub struct Definition {
     pub from_environment: bool,
 }
 
-pub(super) fn invalid(why: impl ToString) -> ChangeError {
+pub fn invalid(why: impl ToString) -> ChangeError {
     ChangeError::Invalid(why.to_string())
 }
 
@@ -134,7 +134,7 @@ impl Definition {
                 .is_some_and(|format| format == "minio")
     }
 
-    pub(crate) fn secret_names(&self) -> Vec<String> {
+    pub fn secret_names(&self) -> Vec<String> {
         let token = self.token.as_ref().map(|_| "token".to_owned());
         self.secrets.keys().cloned().chain(token).collect()
     }

@@ -23,7 +23,7 @@ mod attempt;
 pub mod broker;
 pub mod client;
 pub mod copy;
-pub(crate) mod definition;
+pub mod definition;
 pub mod delivery_queue;
 pub(crate) mod dispatcher;
 pub mod dropped;

@@ -34,7 +34,7 @@ impl AllowedTenants {
     }
 
     /// The tenants after a request that gives these `names`. `find` looks one up.
-    pub(crate) fn choose(
+    pub fn choose(
         names: &[String],
         stored: Option<&AllowedTenants>,
         find: impl Fn(&str) -> Result<TenantId, ChangeError>,
@@ -73,7 +73,7 @@ impl AllowedTenants {
         })
     }
 
-    pub(crate) fn is_unrestricted(&self) -> bool {
+    pub fn is_unrestricted(&self) -> bool {
         self.0.is_empty()
     }
 

@@ -3,8 +3,8 @@
 //! Elsewhere: those that the nodes report (`summary`).
 
 use super::Finding;
-use crate::client::expiry;
-use crate::connection::ServerConnection;
+use minikv_client::connection::ServerConnection;
+use minikv_client::expiry;
 
 pub const NAME: &str = "https";
 

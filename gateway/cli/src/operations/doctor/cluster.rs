@@ -3,9 +3,9 @@
 use minikv_admin::cluster::ClusterStatus;
 
 use super::Finding;
-use crate::client::CliClient;
-use crate::connection::ServerConnection;
 use crate::operations::cluster::status_call;
+use minikv_client::CliClient;
+use minikv_client::connection::ServerConnection;
 
 const NAME: &str = "cluster";
 

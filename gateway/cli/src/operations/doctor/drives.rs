@@ -6,8 +6,8 @@ use minikv_admin::drives::DriveList;
 use minikv_admin::status::Status;
 
 use super::{Finding, get, machine};
-use crate::connection::ServerConnection;
-use crate::exit::Failure;
+use minikv_client::connection::ServerConnection;
+use minikv_client::exit::Failure;
 
 const NAME: &str = "drives";
 

@@ -9,8 +9,8 @@ use minikv_base::env::disk::{Disk, RealDisk, Space};
 use rustix::process::{Resource, getrlimit};
 
 use super::Finding;
-use crate::exit::Failure;
 use crate::operations::status::size;
+use minikv_client::exit::Failure;
 
 /// A store needs about this much space for its own use.
 const LITTLE_ROOM: u64 = 1 << 30;

@@ -22,12 +22,12 @@ use minikv_config::Environment;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::backup::source::in_time;
-use crate::client::endpoint::Endpoint;
-use crate::client::{CliClient, ClientCall};
-use crate::connection::{ConnectionArgs, ServerConnection};
-use crate::exit::{Exit, Failure};
-use crate::output::{Output, visible};
+use minikv_client::connection::{ConnectionArgs, ServerConnection};
+use minikv_client::endpoint::Endpoint;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::{Output, visible};
+use minikv_client::{CliClient, ClientCall};
+use minikv_transfer::backup::source::in_time;
 
 #[derive(Args, Debug)]
 #[command(
@@ -114,7 +114,7 @@ impl Finding {
 }
 
 async fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, Failure> {
-    if let Some(status) = crate::standby::local::selected_by(&args.target)? {
+    if let Some(status) = minikv_client::local_standby::selected_by(&args.target)? {
         return Ok(standbys::of_directory(&status));
     }
     let target = match (args.target.connection(), &args.target.data_dir) {

@@ -6,9 +6,9 @@ use minikv_model::auth::policy::Dialect;
 use minikv_service::tenancy::identity::list::PolicyLine;
 
 use super::Finding;
-use crate::client::{CliClient, ClientCall};
-use crate::connection::ServerConnection;
-use crate::exit::Failure;
+use minikv_client::connection::ServerConnection;
+use minikv_client::exit::Failure;
+use minikv_client::{CliClient, ClientCall};
 
 /// Checks the stored policies. Reports nothing if the key is not allowed to list them or the server
 /// is unreachable, which other checks report.

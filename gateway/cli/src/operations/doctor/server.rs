@@ -8,10 +8,10 @@ use minikv_base::env::random;
 use minikv_model::object::dates;
 
 use super::{Finding, Verdict};
-use crate::client::body::CallBody;
-use crate::client::{CliClient, ClientCall};
-use crate::connection::ServerConnection;
-use crate::exit::{Exit, Failure};
+use minikv_client::body::CallBody;
+use minikv_client::connection::ServerConnection;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::{CliClient, ClientCall};
 
 /// Servers reject signatures that are more than 15 minutes old.
 const REFUSED_FROM: u64 = 15 * 60;

@@ -7,12 +7,12 @@ use minikv_admin::drives::FlushState;
 use serde_json::json;
 
 use super::PATH;
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure};
 use crate::operations::cluster::ask;
 use crate::operations::status::size;
-use crate::output::{Output, note, visible};
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::{Output, note, visible};
 
 /// Long enough for an election, or for a node to restart.
 const MAX_BLOCKED: Duration = Duration::from_secs(60);

@@ -6,13 +6,13 @@ use minikv_admin::drives::{DriveLine, DriveListResponse};
 use serde_json::json;
 
 use super::PATH;
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::Failure;
 use crate::operations::cluster::ask;
 use crate::operations::erasure::NO_DRIVES;
 use crate::operations::status::size;
-use crate::output::{Output, visible};
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::exit::Failure;
+use minikv_client::output::{Output, visible};
 
 pub(super) async fn run(target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
     let list: DriveListResponse = ask(target, ClientCall::new(Method::GET).path(PATH)).await?;

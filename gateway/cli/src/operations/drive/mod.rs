@@ -17,11 +17,11 @@ use super::doctor::is_loopback;
 use super::erasure;
 use super::impact::warn_and_send;
 use super::status::size;
-use crate::client::ClientCall;
-use crate::confirm::agrees;
-use crate::connection::{ConnectionArgs, Prefer, ServerConnection};
-use crate::exit::{Exit, Failure};
-use crate::output::{Output, visible};
+use minikv_client::ClientCall;
+use minikv_client::confirm::agrees;
+use minikv_client::connection::{ConnectionArgs, Prefer, ServerConnection};
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::{Output, visible};
 
 const PATH: &str = "/admin/v1/drives";
 
@@ -167,7 +167,7 @@ fn change(id: u64, what: &str, force: bool) -> ClientCall {
 
 /// Resolves a relative path, which is meaningful only if the server runs on this machine.
 fn absolute(target: &ConnectionArgs, path: &Path) -> Result<String, Failure> {
-    let path = &crate::arguments::drive_list::one_directory("a new drive", path)?;
+    let path = &minikv_client::drive_list::one_directory("a new drive", path)?;
     let usage = |why: &str| Failure::new(Exit::Usage, format!("{}: {why}", path.display()));
     let server = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
     if path.is_relative() && !is_loopback(server.http()?) {

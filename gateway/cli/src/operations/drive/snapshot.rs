@@ -10,18 +10,19 @@ use minikv_admin::drives::SnapshotsChanged;
 use minikv_base::env::Env;
 use minikv_config::{Environment, sources};
 use minikv_model::object::{dates, span};
-use minikv_node::drives::{RestoredSnapshot, SnapshotRestoreError, restore_snapshot};
+use minikv_node::drives::{RestoredSnapshot, restore_snapshot};
 use minikv_node::{NodeOptions, recover_all};
 use serde_json::json;
 
 use super::PATH;
-use crate::arguments::drive_list;
-use crate::client::ClientCall;
-use crate::connection::ConnectionArgs;
-use crate::exit::{Exit, Failure, chain};
-use crate::interrupt::until_stopped;
 use crate::operations::cluster::ask;
-use crate::output::{Output, visible};
+use minikv_client::ClientCall;
+use minikv_client::connection::ConnectionArgs;
+use minikv_client::drive_list;
+use minikv_client::exit::{Exit, Failure, chain};
+use minikv_client::interrupt::until_stopped;
+use minikv_client::output::{Output, visible};
+use minikv_client::restore_errors::START_OVER;
 
 #[derive(Args, Debug)]
 pub struct SnapshotArgs {
@@ -111,30 +112,6 @@ async fn set(
     output.answer(|| text, || json!(done))
 }
 
-impl From<SnapshotRestoreError> for Failure {
-    fn from(error: SnapshotRestoreError) -> Failure {
-        let (exit, fix) = match &error {
-            SnapshotRestoreError::NotEmpty(dir) => {
-                return crate::backup::restore::not_empty(dir, &error);
-            }
-            SnapshotRestoreError::InUse(_) => {
-                (Exit::Precondition, "stop the server, then run this again")
-            }
-            SnapshotRestoreError::DifferentStores(..) => {
-                (Exit::Usage, "list only the drives of one store")
-            }
-            SnapshotRestoreError::NoSnapshot(_) => (
-                Exit::NotFound,
-                "mount and list all drives, or restore a backup with `minikv restore`",
-            ),
-            SnapshotRestoreError::Io(_) => (Exit::Failure, START_OVER),
-        };
-        Failure::new(exit, error.to_string()).fix(fix)
-    }
-}
-
-const START_OVER: &str = "run the same command again to start over";
-
 async fn restore(
     data_dir: Option<PathBuf>,
     drives: Option<String>,
@@ -143,7 +120,7 @@ async fn restore(
     let environment = Environment::of_process();
     let dir = sources::data_dir(data_dir.as_deref(), &environment)?;
     let dir = drive_list::one_directory("--data-dir", &dir)?;
-    crate::standby::local::refuse(&dir)?;
+    minikv_client::local_standby::refuse(&dir)?;
     let Some(listed) = drive_list::given(drives.as_deref(), &environment)? else {
         let failure = Failure::new(Exit::Usage, "no drives are specified");
         return Err(failure.fix("list the store's drives with --drives DIRS"));

@@ -24,7 +24,7 @@ use super::{Identities, rows};
 use crate::tenancy::tenant::TenantSettings;
 
 const LONGEST_MS: u64 = 100 * 366 * 86_400_000;
-pub(crate) const MIN_SECRET_BYTES: usize = 8;
+pub const MIN_SECRET_BYTES: usize = 8;
 const MAX_SELF_SERVICE_KEYS: usize = 100;
 
 /// Whose keys a caller may manage.
@@ -190,16 +190,6 @@ impl Identities {
     pub async fn change_key(
         &self,
         by: Rights<'_>,
-        access_key: &str,
-        life: StatusChange,
-    ) -> Result<(), ChangeError> {
-        self.change_key_in(by, KeyScope::Managed, access_key, life)
-            .await
-    }
-
-    pub async fn change_key_in(
-        &self,
-        by: Rights<'_>,
         scope: KeyScope,
         access_key: &str,
         life: StatusChange,
@@ -251,14 +241,6 @@ impl Identities {
 
     /// Replaces a key's secret. The old secret is rejected from then on.
     pub async fn rotate_key(
-        &self,
-        by: Rights<'_>,
-        access_key: &str,
-    ) -> Result<CreatedKey, ChangeError> {
-        self.rotate_key_in(by, KeyScope::Managed, access_key).await
-    }
-
-    pub async fn rotate_key_in(
         &self,
         by: Rights<'_>,
         scope: KeyScope,
@@ -332,11 +314,7 @@ impl Identities {
         changed.map_err(|error| self.explain_missing(by, access_key, error))
     }
 
-    pub(crate) fn seal(
-        &self,
-        access_key: &str,
-        secret: &SecretString,
-    ) -> Result<Sealed, ChangeError> {
+    pub fn seal(&self, access_key: &str, secret: &SecretString) -> Result<Sealed, ChangeError> {
         let ring = self.ring.read().clone();
         let sealed = Sealed::new(access_key, secret, &ring);
         sealed.map_err(|error| KvError::Unavailable(error.to_string()).into())
@@ -351,7 +329,7 @@ fn check_expiry(expires_ms: Option<u64>, now_ms: u64) -> Result<(), ChangeError>
     Ok(())
 }
 
-pub(crate) fn check_key_labels(name: &str, description: &str) -> Result<(), String> {
+pub fn check_key_labels(name: &str, description: &str) -> Result<(), String> {
     for (what, text, limit) in [("name", name, 64), ("description", description, 256)] {
         if text.chars().count() > limit {
             return Err(format!(

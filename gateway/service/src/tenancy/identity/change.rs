@@ -163,7 +163,7 @@ pub(super) fn check_new_name(
     Ok(Ok(()))
 }
 
-pub(crate) fn without_duplicates(names: &[String]) -> Vec<String> {
+pub fn without_duplicates(names: &[String]) -> Vec<String> {
     let mut once: Vec<String> = Vec::with_capacity(names.len());
     for name in names {
         if !once.contains(name) {
@@ -214,7 +214,7 @@ pub(super) fn scope(
 
 /// The scope of a policy that is named without a tenant: a shared policy stays shared, and any other
 /// belongs to the caller's tenant.
-pub(crate) fn implied_scope(
+pub fn implied_scope(
     policy: &str,
     own: TenantId,
     has_own: bool,
@@ -336,7 +336,7 @@ pub(super) fn covers_stored(
 }
 
 /// The dialect of a policy that is being written. `stored`: that of the policy it replaces.
-pub(crate) fn dialect_for(
+pub fn dialect_for(
     requested: Option<Dialect>,
     stored: Option<Dialect>,
 ) -> Result<Dialect, ChangeError> {
@@ -359,7 +359,7 @@ pub(super) fn covers(by: Rights<'_>, name: &str, policy: &Policy) -> Result<(), 
     })
 }
 
-pub(crate) fn parse(text: &[u8], dialect: Dialect) -> Result<Policy, ChangeError> {
+pub fn parse(text: &[u8], dialect: Dialect) -> Result<Policy, ChangeError> {
     let parsed = Policy::parse_user(text, dialect);
     parsed.map_err(|error| ChangeError::Invalid(error.to_string()))
 }
@@ -383,7 +383,7 @@ pub(super) fn only_own_tenant() -> ChangeError {
 
 /// Builds the error for an invalid name. `what` is the kind of thing being named, with its article,
 /// and `least` is the minimum length of the name.
-pub(crate) fn bad_name((what, least): (&str, usize), name: &str) -> ChangeError {
+pub fn bad_name((what, least): (&str, usize), name: &str) -> ChangeError {
     let shown = &name[..name.floor_char_boundary(128)];
     let more = if shown.len() < name.len() { "…" } else { "" };
     ChangeError::Invalid(format!(

@@ -23,7 +23,7 @@ use super::rights::Rights;
 use super::{Identities, indexes, rows};
 
 /// Every request evaluates the policies of all of a user's groups.
-pub(crate) const MAX_GROUPS_PER_USER: usize = 256;
+pub const MAX_GROUPS_PER_USER: usize = 256;
 
 /// A group, as a caller names it.
 #[derive(Clone, Copy)]

@@ -13,7 +13,7 @@ use super::{Identities, rows};
 use crate::tenancy::paging::TableReader;
 
 #[derive(Default)]
-pub(crate) struct KeyCounts {
+pub struct KeyCounts {
     /// The identity revision before the scan. At 0, there are no keys.
     revision: u64,
     /// The hash of each key's user ID, sorted. Clients cannot choose those IDs.
@@ -34,7 +34,7 @@ impl KeyCounts {
 
 impl Identities {
     /// Counts that include every change up to this identity revision.
-    pub(crate) async fn key_counts(&self, revision: u64) -> Result<Arc<KeyCounts>, KvError> {
+    pub async fn key_counts(&self, revision: u64) -> Result<Arc<KeyCounts>, KvError> {
         let (kv, mut cached) = (&self.kv, self.key_counts.lock().await);
         if cached.revision < revision {
             let revision = kv.identities(|view| view.revision()).await?;

@@ -41,7 +41,7 @@ fn marker_key(policy: &str, holder: &[u8]) -> Bytes {
 }
 
 /// Replaces each marked policy with the one that its name in MinIO refers to now.
-pub(crate) fn follow(
+pub fn follow(
     view: &IdentityView<'_>,
     tenant: TenantId,
     holder: &[u8],

@@ -38,7 +38,7 @@ pub mod change;
 pub(crate) mod departure;
 pub mod groups;
 mod indexes;
-pub(crate) mod key_counts;
+pub mod key_counts;
 pub mod last_used;
 pub mod list;
 mod list_pages;

@@ -38,7 +38,7 @@ use super::minio_attachments::follow;
 use super::sealed::Sealed;
 
 /// The tenant ID that owns the policies that apply to all tenants. No real tenant has this ID.
-pub(crate) const ALL_TENANTS: TenantId = TenantId(0);
+pub const ALL_TENANTS: TenantId = TenantId(0);
 /// The user name of root's additional access keys. No other user can have it.
 pub const ROOT_USER: &str = "(root)";
 /// The start of a sign-in session's access key. No other access key contains a tilde.
@@ -84,7 +84,7 @@ impl User {
     }
 
     /// A new user that does not come from a sign-in.
-    pub(crate) fn created_by_admin(name: &str, created_ms: u64) -> User {
+    pub fn created_by_admin(name: &str, created_ms: u64) -> User {
         User {
             self_service_keys: true,
             external: external_name::provider_of(name).map(|_| External::default()),
@@ -93,7 +93,7 @@ impl User {
     }
 
     /// Whether an external user differs from one that a sign-in would create.
-    pub(crate) fn has_settings(&self) -> bool {
+    pub fn has_settings(&self) -> bool {
         !(self.enabled
             && self.self_service_keys
             && self.policies.is_empty()
@@ -101,7 +101,7 @@ impl User {
     }
 
     /// The owner of root's additional keys. It is not stored.
-    pub(crate) fn root() -> User {
+    pub fn root() -> User {
         User {
             id: owner_id(DEFAULT_TENANT),
             policies: vec!["admin".to_owned()],
@@ -199,13 +199,7 @@ pub struct Key {
 
 impl Key {
     /// An enabled key without restrictions.
-    pub(crate) fn new(
-        tenant: TenantId,
-        user: &str,
-        owner: &User,
-        secret: Sealed,
-        created_ms: u64,
-    ) -> Key {
+    pub fn new(tenant: TenantId, user: &str, owner: &User, secret: Sealed, created_ms: u64) -> Key {
         Key {
             tenant: tenant.0,
             user: user.to_owned(),
@@ -241,7 +235,7 @@ pub(super) fn key(kind: u8, tenant: TenantId, name: &str) -> Bytes {
         .into()
 }
 
-pub(crate) fn user_key(tenant: TenantId, name: &str) -> Bytes {
+pub fn user_key(tenant: TenantId, name: &str) -> Bytes {
     key(
         external_name::provider_of(name).map_or(b'u', |_| EXTERNAL_USER_ROWS),
         tenant,
@@ -249,11 +243,11 @@ pub(crate) fn user_key(tenant: TenantId, name: &str) -> Bytes {
     )
 }
 
-pub(crate) fn group_key(tenant: TenantId, name: &str) -> Bytes {
+pub fn group_key(tenant: TenantId, name: &str) -> Bytes {
     key(b'g', tenant, name)
 }
 
-pub(crate) fn provider_key(name: &str) -> Bytes {
+pub fn provider_key(name: &str) -> Bytes {
     [b"i", name.as_bytes()].concat().into()
 }
 
@@ -323,7 +317,7 @@ pub fn key_of(view: &IdentityView<'_>, id: &str) -> Result<Option<Key>, EngineEr
 }
 
 /// The user that a key belongs to. `None` if it was deleted.
-pub(crate) fn owner_of(view: &IdentityView<'_>, key: &Key) -> Result<Option<User>, EngineError> {
+pub fn owner_of(view: &IdentityView<'_>, key: &Key) -> Result<Option<User>, EngineError> {
     let owner = if key.user == ROOT_USER {
         Some(User::root())
     } else {
@@ -388,7 +382,7 @@ fn candidates<T: DeserializeOwned>(
 }
 
 /// Decodes the rows that were found under `prefix`.
-pub(crate) fn decode_all<T: DeserializeOwned>(
+pub fn decode_all<T: DeserializeOwned>(
     found: Vec<(Bytes, Bytes)>,
     of: Option<TenantId>,
     what: &str,
@@ -495,7 +489,7 @@ pub(super) fn decode_named<T: DeserializeOwned>(
 const DECLARED_KINDS: [u8; 6] = [b'u', EXTERNAL_USER_ROWS, b'g', b'p', b'k', b'i'];
 
 /// The rows of all users, groups, policies, access keys and providers, by key.
-pub(crate) fn all_encoded(view: &IdentityView<'_>) -> Result<BTreeMap<Bytes, Bytes>, EngineError> {
+pub fn all_encoded(view: &IdentityView<'_>) -> Result<BTreeMap<Bytes, Bytes>, EngineError> {
     let mut rows = BTreeMap::new();
     for kind in DECLARED_KINDS {
         for (rest, row) in view.all(&[kind])? {
@@ -511,7 +505,7 @@ pub fn keys(view: &IdentityView<'_>) -> Result<Vec<(String, Key)>, EngineError> 
 }
 
 /// A page of `keys`.
-pub(crate) fn key_page(
+pub fn key_page(
     view: &IdentityView<'_>,
     window: &ListWindow,
 ) -> Result<DirectoryPage<(String, Key)>, EngineError> {

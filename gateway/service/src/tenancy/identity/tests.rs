@@ -13,7 +13,7 @@ use minikv_node::{Limits, Node, NodeOptions};
 use secrecy::ExposeSecret;
 use zeroize::Zeroizing;
 
-use super::access_keys::{CreatedKey, KeyChange, NewKey};
+use super::access_keys::{CreatedKey, KeyChange, KeyScope, NewKey};
 use super::change::{StatusChange, UserRef};
 use super::last_used::LastUsed;
 use super::rights::Rights;
@@ -126,7 +126,7 @@ async fn change_invalidates_the_other_gateways_cache() {
         StatusChange::Enable,
         StatusChange::Delete,
     ] {
-        here.change_key(world.by(), &key.access_key, life)
+        here.change_key(world.by(), KeyScope::Managed, &key.access_key, life)
             .await
             .unwrap();
         assert_eq!(
@@ -148,7 +148,10 @@ async fn rotation_replaces_the_secret_on_every_gateway() {
     // A request is verified with the old secret before the rotation, and reaches authorization
     // after it.
     let verified = there.find(&old.access_key).await.unwrap().unwrap();
-    let new = here.rotate_key(world.by(), &old.access_key).await.unwrap();
+    let new = here
+        .rotate_key(world.by(), KeyScope::Managed, &old.access_key)
+        .await
+        .unwrap();
     let late = there.confirm_now(verified.principal()).await;
     assert!(matches!(late, Err(NotConfirmed::Revoked(_))));
     for gateway in [there, here] {
@@ -175,11 +178,13 @@ async fn setting_the_same_secret_again_fails_no_request() {
     here.edit_key(by, id, same()).await.unwrap();
     enter(there, &key).await.unwrap();
 
-    here.rotate_key(by, id).await.unwrap();
+    here.rotate_key(by, KeyScope::Managed, id).await.unwrap();
     here.edit_key(by, id, same()).await.unwrap();
     enter(there, &key).await.unwrap();
 
-    here.change_key(by, id, StatusChange::Delete).await.unwrap();
+    here.change_key(by, KeyScope::Managed, id, StatusChange::Delete)
+        .await
+        .unwrap();
     let again = NewKey {
         access_key: Some(id),
         secret_key: same().secret_key,
@@ -188,7 +193,7 @@ async fn setting_the_same_secret_again_fails_no_request() {
     here.create_key(by, ALICE, again).await.unwrap();
     enter(there, &key).await.unwrap();
 
-    here.rotate_key(by, id).await.unwrap();
+    here.rotate_key(by, KeyScope::Managed, id).await.unwrap();
     assert!(enter(there, &key).await.is_err());
     world.end().await;
 }
@@ -224,7 +229,9 @@ async fn session_is_valid_on_another_gateway_until_its_key_changes() {
     assert_eq!(now.member.as_ref().unwrap().policies.len(), 2);
     assert_eq!(now.session, who.session);
 
-    here.rotate_key(world.by(), &key.access_key).await.unwrap();
+    here.rotate_key(world.by(), KeyScope::Managed, &key.access_key)
+        .await
+        .unwrap();
     let late = there.confirm_now(&who).await;
     assert!(matches!(late, Err(NotConfirmed::Revoked(_))));
     let late = there.verify_with_sessions(find).await;
@@ -286,18 +293,28 @@ async fn every_node_knows_on_which_day_a_key_was_last_used() {
     assert!(of_here.days().await.is_empty());
 
     // A disabled key is dropped from the cache, but its last-used day is kept.
-    here.change_key(world.by(), &used.access_key, StatusChange::Disable)
-        .await
-        .unwrap();
+    here.change_key(
+        world.by(),
+        KeyScope::Managed,
+        &used.access_key,
+        StatusChange::Disable,
+    )
+    .await
+    .unwrap();
     assert!(enter(there, &used).await.is_err());
     of_there.write().await.unwrap();
     assert_eq!(of_here.days().await, expected);
     assert_eq!(of(here).days().await, expected, "after a restart");
 
     // A second use on the same day writes nothing.
-    here.change_key(world.by(), &used.access_key, StatusChange::Enable)
-        .await
-        .unwrap();
+    here.change_key(
+        world.by(),
+        KeyScope::Managed,
+        &used.access_key,
+        StatusChange::Enable,
+    )
+    .await
+    .unwrap();
     enter(there, &used).await.unwrap();
     of_there.look();
     assert!(of_there.seen.lock().is_empty());
