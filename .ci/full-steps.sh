@@ -333,7 +333,7 @@ step_minio_history() {
 step other-stores foreground 2 release
 step_other_stores() {
   [ -x "$cache/stores/bin/weed" ] || micromamba create -y -q -p "$cache/stores" -c conda-forge garage=2.2.0 seaweedfs=4.18 >/dev/null
-  PATH=$PATH:$cache/stores/bin with_clients python compat-tests/other_stores/migration/other_stores.py "$minikv"
+  PATH=$PATH:$cache/stores/bin with_clients python compat-tests/other_stores/migration/garage_and_seaweedfs.py "$minikv"
 }
 
 step site-failures foreground 2 more-tools

@@ -34,6 +34,9 @@ operator_test() { with_clients python -m faults.accidents.operator "$release/min
 step test-build background 15
 step_test_build() { cargo test --workspace --locked --quiet --no-run; }
 
+step code-size background 1 release
+step_code_size() { .ci/code-size; }
+
 step simulator background 8 release
 step_simulator() {
   cargo build "${release_packages[@]}" --quiet --bins
@@ -57,7 +60,7 @@ step_lint() {
   with_clients ruff check --no-cache --quiet compat-tests packaging bench
   PYTHONPATH='' with_clients mypy --cache-dir "$cache/mypy/tests" --strict bench/{,shared/}*.py compat-tests/deployment/helm compat-tests/faults/{accidents,distance} \
     compat-tests/{integrations,interfaces/manual,other_stores/permissions,s3_api/variations} \
-    compat-tests/{,clients/,clients/tensorstore/,other_stores/replication/}*.py compat-tests/other_stores/migration/{object_history,other_stores,source_changes}.py
+    compat-tests/{,clients/,clients/tensorstore/,other_stores/replication/}*.py compat-tests/other_stores/migration/{garage_and_seaweedfs,object_history,source_changes}.py
   with_clients mypy --cache-dir "$cache/mypy/releases" --strict packaging/sbom.py compat-tests/deployment/release_files/host_system.py
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
   cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
@@ -92,9 +95,6 @@ step_release() {
   cargo rustc --release --locked --quiet -p minikv --bin minikv -- -C target-feature=+crt-static
   install -D "$release/minikv" "$minikv"
 }
-
-step code-size foreground 1 release
-step_code_size() { .ci/code-size; }
 
 step runner foreground 1
 step_runner() { .ci/test-runner; }

@@ -7,6 +7,7 @@ before=$(realpath "$1") after=$(realpath "$2") rounds=${3:-5}
 MINIKV_BINARY=$after
 # shellcheck source=bench/shared/shell.sh
 source "$(dirname "$0")/shared/shell.sh"
+take_ports 6
 export MINIKV_FROM_ACCESS_KEY=$MINIKV_ROOT_ACCESS_KEY MINIKV_FROM_SECRET_KEY=$MINIKV_ROOT_SECRET_KEY
 
 fill() {
@@ -24,7 +25,7 @@ measure() { # NAME ARGUMENT...
 }
 
 one_round() {
-  rm -rf "$dir"/{backup,restored,drives}
+  rm -rf "$dir"/{backup,restored,imported,drives}
   start_server
   fill
   kill_server
@@ -32,8 +33,13 @@ one_round() {
   record restart $(($(ticks) * 10))
   measure backup backup "$dir/backup" --data-dir "$dir/store"
   measure restore restore "$dir/backup" --data-dir "$dir/restored"
-  measure import import --from "http://$s3" --bucket bench --into copy --data-dir "$dir/store"
+  local source=$server from=http://$s3
+  use_port $((port + 3))
+  start_minikv "$dir/log" --quiet --data-dir "$dir/imported"
+  measure import import --from "$from" --data-dir "$dir/imported"
   kill_server
+  kill_server "$source"
+  use_port $((port - 3))
   mkdir -p "$dir"/drives/{1..6}
   start_server --drives "$dir/drives/{1...6}"
   fill
@@ -44,7 +50,8 @@ one_round() {
 }
 
 for _ in $(seq "$rounds"); do
-  for side in before after; do bin=${!side} one_round; done
+  side=before bin=$before one_round
+  side=after bin=$after one_round
 done
 median() { sort -n "$dir/$1" | sed -n "$(((rounds + 1) / 2))p"; }
 for name in restart backup restore import packing; do

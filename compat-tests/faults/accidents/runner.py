@@ -2,7 +2,7 @@
 
 Always true: a test that raises `Unsupported` is reported as skipped, never as passed.
 
-Elsewhere: which tests exist, and their labs (`accidents.run`, `distance.run`).
+Elsewhere: which tests exist, and their labs (`faults.accidents.run`, `faults.distance.run`).
 """
 
 import argparse

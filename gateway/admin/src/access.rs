@@ -26,7 +26,7 @@ pub(super) const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// The authenticated caller, stored as an extension of the request and of its response.
 #[derive(Clone, Debug)]
-pub struct Administrator {
+pub(crate) struct Administrator {
     pub principal: Arc<Principal>,
     /// Whether the caller may perform this action on all tenants.
     pub(super) all_tenants: bool,

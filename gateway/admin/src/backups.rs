@@ -14,6 +14,7 @@ use minikv_model::object::etag::hex;
 use minikv_node::backup::messages::{
     decode_compare, decode_read, encode_answer, encode_difference,
 };
+use minikv_service::ops::missing_keys::KEY_CHECK_JOB;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -23,9 +24,6 @@ use super::{HttpState, answer, refusal};
 pub const ROUTE: &str = "/admin/v1/backups";
 pub(crate) const READ_ROUTE: &str = "/admin/v1/backups/{backup}/read";
 pub const COMPARE_ROUTE: &str = "/admin/v1/backups/rows/compare";
-
-/// The job that fails while stored data needs a key that the key ring lacks.
-pub const KEY_CHECK_JOB: &str = "master-keys";
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct BackupBegun {

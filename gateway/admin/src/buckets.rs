@@ -50,7 +50,7 @@ pub struct Compression {
 
 #[derive(Clone, PartialEq, Debug, Deserialize, JsonSchema)]
 #[schemars(rename = "CompressionChange")]
-pub struct BucketChange {
+pub(crate) struct BucketChange {
     /// `lz4`, `zstd` or `off`.
     #[schemars(extend("enum" = ["lz4", "zstd", "off"]))]
     pub to: String,

@@ -174,7 +174,7 @@ pub enum NodeChange {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct NodeChanged {
+pub(crate) struct NodeChanged {
     node: u64,
     done: NodeChange,
 }

@@ -63,7 +63,7 @@ pub struct PolicyOptions {
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct OfUser {
+pub(crate) struct OfUser {
     /// Defaults to the caller's tenant.
     tenant: Option<String>,
     user: Option<String>,
@@ -74,7 +74,7 @@ pub struct OfUser {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ToUser {
+pub(crate) struct ToUser {
     /// Defaults to the caller's tenant.
     tenant: Option<String>,
     /// Specify either a user or a group.
@@ -153,7 +153,7 @@ pub struct KeyRequest {
 /// Changes to an access key. All fields are optional.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct KeyEdit {
+pub(crate) struct KeyEdit {
     /// Makes the key permanent, unless a new expiry is given.
     remove_expiry: bool,
     /// Gives the key all of its user's permissions, unless `policy` is given.
@@ -191,7 +191,7 @@ pub enum Turn {
 /// The last path segment, for policies.
 #[derive(Clone, Copy, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Give {
+pub(crate) enum Give {
     Attach,
     Detach,
 }

@@ -54,7 +54,7 @@ pub struct RewindQuery {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct SnapshotBrowseQuery {
+pub(crate) struct SnapshotBrowseQuery {
     /// The snapshot's ID, in case its name is reused. Required with `after`.
     id: Option<String>,
     #[serde(default)]
@@ -69,7 +69,7 @@ pub struct SnapshotBrowseQuery {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct SnapshotRewindQuery {
+pub(crate) struct SnapshotRewindQuery {
     /// The snapshot's ID, in case its name is reused. Required with `after`.
     id: Option<String>,
     #[serde(default)]

@@ -165,13 +165,13 @@ pub struct HistoryOf {
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct UsageHistory {
+pub(crate) struct UsageHistory {
     /// Sorted by time. An idle server adds no points.
     pub points: Vec<UsagePoint>,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct UsagePoint {
+pub(crate) struct UsagePoint {
     /// In seconds since 1970.
     pub at: u64,
     pub bytes: u64,

@@ -80,7 +80,7 @@ impl From<RecoveryPlan> for Recovery {
 }
 
 #[derive(Deserialize, JsonSchema)]
-pub struct RecoveryQuery {
+pub(crate) struct RecoveryQuery {
     /// Comma-separated node IDs or host names.
     #[schemars(regex(pattern = r"^[\]\[A-Za-z0-9_.:-]{1,259}(,[\]\[A-Za-z0-9_.:-]{1,259})*$"))]
     lost: String,

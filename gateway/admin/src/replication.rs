@@ -60,7 +60,7 @@ impl AdminContext {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct RuleQuery {
+pub(crate) struct RuleQuery {
     site: String,
     /// The bucket at the site. Defaults to the source's name.
     destination: Option<String>,

@@ -50,7 +50,7 @@ Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 not found, 4 access den
 /// An S3-compatible object store that makes every write durable before acknowledging it.
 #[derive(Debug, Parser)]
 #[command(name = "minikv", version, after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
-pub struct Cli {
+pub(crate) struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]

@@ -87,7 +87,7 @@ impl Failure {
     }
 
     /// Whether the server could not answer, as opposed to rejecting the request.
-    pub fn is_server_failure(&self) -> bool {
+    pub(crate) fn is_server_failure(&self) -> bool {
         self.exit == Exit::Unavailable || self.code.as_deref() == Some("InternalError")
     }
 

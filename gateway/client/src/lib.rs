@@ -7,7 +7,7 @@
 //! * an error of the server keeps its S3 code, and decides the exit code (`error_response`);
 //! * only requests to other stores use a proxy.
 //!
-//! Elsewhere: finding the server and the keys (`connection`), signing, retries and redirects (`outbound::store`).
+//! Elsewhere: signing, retries and redirects (`outbound::store`).
 #![deny(
     clippy::print_stdout,
     clippy::print_stderr,

@@ -3,7 +3,7 @@
 //! Always true: the first source that names a port decides which server is meant. If the other port
 //! comes from a later source that may describe another server, it is marked as doubtful.
 //!
-//! Elsewhere: the sources and their order (`connection`), resolving a doubt (`client::same_store`).
+//! Elsewhere: the sources and their order (`connection`), resolving a doubt (`same_store`).
 
 use super::endpoint::{Doubt, Endpoint, Evidence, Port};
 use crate::exit::Failure;

@@ -71,7 +71,7 @@ pub struct ConfigArguments {
 type Layer = Vec<(&'static Setting, Value, SettingOrigin)>;
 
 /// The origin of every setting that does not use its default.
-pub type Origins = BTreeMap<&'static str, SettingOrigin>;
+pub(crate) type Origins = BTreeMap<&'static str, SettingOrigin>;
 
 /// Reads all sources and validates the result.
 pub fn load(

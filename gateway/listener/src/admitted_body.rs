@@ -15,7 +15,7 @@ use minikv_service::tenancy::page_memory::with_reservation;
 use super::admission::AdmissionSlot;
 use super::pacer::Pacer;
 
-pub struct AdmittedBody<B> {
+pub(crate) struct AdmittedBody<B> {
     inner: B,
     /// `None` if the request was rejected, or needs no slot.
     slot: Option<AdmissionSlot>,

@@ -133,7 +133,7 @@ impl KvPort {
 
 /// The port of `--kv-addr`.
 #[derive(Clone)]
-pub struct AliasPort(pub HttpPort);
+pub(crate) struct AliasPort(pub HttpPort);
 
 impl Handler for AliasPort {
     type Body = Body;

@@ -95,8 +95,8 @@ mod tests {
     #[test]
     fn public_module_paths_select_the_targets_of_their_crates() {
         assert_eq!(
-            with_crate_targets("info,minikv::s3=debug,minikv::ops::apply"),
-            "info,minikv::s3=debug,minikv::ops::apply,minikv_s3=debug,minikv_service::ops::apply"
+            with_crate_targets("info,minikv::s3=debug,minikv::ops::lifecycle"),
+            "info,minikv::s3=debug,minikv::ops::lifecycle,minikv_s3=debug,minikv_service::ops::lifecycle"
         );
         for server in ["minikv::serve", "minikv_server"] {
             let moved = with_crate_targets(&format!("{server}::measure=debug"));

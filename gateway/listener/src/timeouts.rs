@@ -132,7 +132,7 @@ impl Activity {
 
 /// A guard that marks a request as running on its connection.
 #[derive(Debug)]
-pub struct InRequest(Arc<Activity>);
+pub(crate) struct InRequest(Arc<Activity>);
 
 impl Drop for InRequest {
     fn drop(&mut self) {

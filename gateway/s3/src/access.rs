@@ -25,7 +25,7 @@ use super::route;
 
 /// An authentication provider without keys, because `front` has already verified and removed the
 /// signature.
-pub struct NoKeys;
+pub(crate) struct NoKeys;
 
 #[async_trait::async_trait]
 impl S3Auth for NoKeys {

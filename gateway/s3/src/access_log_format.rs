@@ -36,7 +36,7 @@ pub struct TlsParameters {
 
 /// All fields except the bucket's owner and name. An empty field is written as `-`.
 #[derive(Clone, Copy)]
-pub struct AccessLogLine<'a> {
+pub(crate) struct AccessLogLine<'a> {
     /// When the request arrived, in seconds since 1970.
     pub at: u64,
     pub address: Option<IpAddr>,
@@ -66,7 +66,7 @@ pub struct AccessLogLine<'a> {
 }
 
 #[derive(Clone, Copy)]
-pub struct LoggedRequestHead<'a> {
+pub(crate) struct LoggedRequestHead<'a> {
     pub method: &'a Method,
     pub uri: &'a Uri,
     pub version: Version,

@@ -99,7 +99,7 @@ impl AuditedCaller {
 
 /// One key of DeleteObjects.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Deletion {
+pub(crate) struct Deletion {
     pub key: String,
     /// As given in the request.
     pub version: Option<String>,

@@ -47,7 +47,7 @@ pub struct S3Call {
 
 /// Parts of a response that s3s's types cannot express. They override those from s3s.
 #[derive(Default)]
-pub struct ResponseOverrides {
+pub(crate) struct ResponseOverrides {
     pub error: Option<WireError>,
     pub body: Option<ReplyBody>,
     pub status: Option<StatusCode>,

@@ -393,7 +393,7 @@ pub(crate) fn find_sub_resource(name: &str) -> Option<&'static SubResource> {
     SUB_RESOURCES.iter().find(|resource| resource.name == name)
 }
 
-pub struct FoundRoute {
+pub(crate) struct FoundRoute {
     pub route: Route,
     /// The query parameter of its sub-resource, if it has one.
     pub sub_resource: Option<&'static str>,

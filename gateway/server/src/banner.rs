@@ -26,13 +26,13 @@ pub enum Ready {
 }
 
 /// One of this node's drives.
-pub struct BannerDrive {
+pub(crate) struct BannerDrive {
     pub path: String,
     /// Why it is not in full service.
     pub problem: Option<String>,
 }
 
-pub struct Banner<'a> {
+pub(crate) struct Banner<'a> {
     pub config: &'a Config,
     /// Includes the port that was actually bound.
     pub s3: &'a str,

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use minikv_admin::backups::KEY_CHECK_JOB;
 use minikv_base::env::clock;
 use minikv_base::jobs::{Job, JobError};
 use minikv_base::types::SharedSecret;
@@ -21,7 +20,7 @@ use minikv_model::object::encryption::ring::KeyRing;
 use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_model::object::text::{self, Syntax};
 use minikv_service::ops::OpContext;
-use minikv_service::ops::missing_keys::{self, SearchDepth};
+use minikv_service::ops::missing_keys::{self, KEY_CHECK_JOB, SearchDepth};
 
 const TICK: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

@@ -39,7 +39,7 @@ fn has_terminal() -> bool {
     io::stdin().is_terminal() || io::stderr().is_terminal()
 }
 
-pub struct Reloader {
+pub(crate) struct Reloader {
     pub hangups: Hangups,
     pub read_again: ReadAgain,
     /// The settings at startup.

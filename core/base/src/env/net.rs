@@ -122,7 +122,7 @@ pub enum NotSent {
 
 /// The network of a node that has no peers.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NoNetwork;
+pub(crate) struct NoNetwork;
 
 impl Net for NoNetwork {
     fn send(&self, _: u64, _: TrafficClass, _: Bytes) -> Result<(), NotSent> {

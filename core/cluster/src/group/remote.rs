@@ -26,6 +26,7 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,10 +39,9 @@ use minikv_base::ids::NodeId;
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::KvError;
 use minikv_proto::peer::{peer_request, reply};
-use minikv_storage::engine::damage::{DamagedFile, RepairedFile};
 use minikv_storage::engine::export::Export;
 use minikv_storage::engine::incoming::ReceivedCheckpoint;
-use minikv_storage::engine::repair::ScrubPosition;
+use minikv_storage::engine::sstable_store::SstableStore;
 use minikv_storage::engine::{
     BeforeDurable, CheckpointInfo, Engine, EngineBatch, EngineError, RowIter, View, unreadable,
 };
@@ -434,19 +434,7 @@ impl Engine for NoLocalRows {
         Box::pin(std::future::ready(Err(not_here())))
     }
 
-    fn damage(&self) -> Vec<DamagedFile> {
-        Vec::new()
-    }
-
-    fn repaired(&self) -> Vec<RepairedFile> {
-        Vec::new()
-    }
-
-    fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>> {
-        Box::pin(std::future::ready(Ok(Vec::new())))
-    }
-
-    fn scrub_next(&self, _: &mut ScrubPosition) -> Option<u64> {
+    fn sstables(&self) -> Option<&Arc<SstableStore>> {
         None
     }
 }

@@ -25,9 +25,9 @@ const MAX_TASKS: usize = 256;
 const MERGED_AT_ONCE: usize = 16;
 
 /// New drives for some slots of a pack.
-pub type SlotMoves = Vec<(usize, DriveId)>;
+pub(crate) type SlotMoves = Vec<(usize, DriveId)>;
 
-pub struct TaskInputs<'a> {
+pub(crate) struct TaskInputs<'a> {
     pub topology: &'a Topology,
     pub needed: Tolerance,
     /// Packs with another scheme are converted.
@@ -39,7 +39,7 @@ pub struct TaskInputs<'a> {
 }
 
 #[derive(Default, Debug)]
-pub struct PackTasks {
+pub(crate) struct PackTasks {
     /// Packs without live bytes. They are dropped unless they are being written.
     pub empty: Vec<StoredPack>,
     /// Packs with unfinished writes: pending placements, which are abandoned unless they are being

@@ -373,7 +373,8 @@ impl Drive {
     }
 
     /// Closes the files that were kept open for reading.
-    pub async fn close_files(&self) -> Result<(), DriveError> {
+    #[cfg(test)]
+    pub(crate) async fn close_files(&self) -> Result<(), DriveError> {
         if self.state.files.0.lock().files.is_empty() {
             return Ok(());
         }

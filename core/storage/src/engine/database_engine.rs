@@ -27,7 +27,6 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 
 use super::budget::{BudgetShare, OverlayBudget};
-use super::damage::{DamagedFile, RepairedFile};
 use super::database_view::DatabaseView;
 use super::digest::row_hash;
 use super::export::Export;
@@ -36,7 +35,6 @@ use super::manifest::{EngineManifest, StoreKind};
 use super::memtable::{FreezePoint, Overlay};
 use super::merge::Merger;
 use super::merge_iterator::{MergeIterator, MergeSource};
-use super::repair::ScrubPosition;
 use super::row::MemtableRow;
 use super::sstable_set::SstableSet;
 use super::sstable_store::{BytesWritten, SstableStore, StoreOptions};
@@ -120,7 +118,8 @@ impl<D: Database> DatabaseEngine<D> {
     }
 
     /// Rows and tombstones loaded into the database since it was opened.
-    pub fn rows_loaded(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn rows_loaded(&self) -> u64 {
         let state = self.0.state.read();
         state.table.as_ref().map_or(0, |table| table.rows_loaded())
     }
@@ -382,28 +381,7 @@ impl<D: Database> Engine for DatabaseEngine<D> {
         self.0.store.written()
     }
 
-    fn damage(&self) -> Vec<DamagedFile> {
-        self.0.store.damage()
-    }
-
-    fn next_damage(&self) -> BoxFuture<'_, ()> {
-        self.0.store.damage_list.next()
-    }
-
-    fn repaired(&self) -> Vec<RepairedFile> {
-        self.0.store.repaired()
-    }
-
-    fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>> {
-        let inner = self.0.clone();
-        on_env_thread("repair", async move { inner.store.repair().await })
-    }
-
-    fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
-        self.0.store.scrub_next(position)
-    }
-
-    fn check_files(&self) {
-        self.0.store.check_files();
+    fn sstables(&self) -> Option<&Arc<SstableStore>> {
+        Some(&self.0.store)
     }
 }

@@ -254,7 +254,8 @@ impl LocationIndex {
     }
 
     /// The frames of a stage's chunks with these ordinals, ascending.
-    pub fn stage_frames(
+    #[cfg(test)]
+    pub(crate) fn stage_frames(
         &self,
         vshard: VShard,
         stage: StageId,

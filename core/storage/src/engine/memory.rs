@@ -10,14 +10,12 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
-use super::damage::{DamagedFile, RepairedFile};
 use super::digest::delta;
 use super::export::Export;
 use super::incoming::ReceivedCheckpoint;
 use super::manifest::{EngineManifest, StoreKind};
 use super::merge::merged;
 use super::merge_iterator::{MergeIterator, MergeSource};
-use super::repair::ScrubPosition;
 use super::row::MemtableRow;
 use super::sstable_set::SstableSet;
 use super::sstable_store::{SstableStore, StoreOptions};
@@ -257,28 +255,7 @@ impl Engine for Memory {
         on_env_thread("install", async move { inner.install(prepared).await })
     }
 
-    fn damage(&self) -> Vec<DamagedFile> {
-        self.0.store.damage()
-    }
-
-    fn next_damage(&self) -> BoxFuture<'_, ()> {
-        self.0.store.damage_list.next()
-    }
-
-    fn repaired(&self) -> Vec<RepairedFile> {
-        self.0.store.repaired()
-    }
-
-    fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>> {
-        let inner = self.0.clone();
-        on_env_thread("repair", async move { inner.store.repair().await })
-    }
-
-    fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
-        self.0.store.scrub_next(position)
-    }
-
-    fn check_files(&self) {
-        self.0.store.check_files();
+    fn sstables(&self) -> Option<&Arc<SstableStore>> {
+        Some(&self.0.store)
     }
 }

@@ -4,7 +4,7 @@
 //! Always true:
 //! * a frozen layer never changes, and is dropped once a durable checkpoint holds it;
 //! * the mark and digest are those of the newest batch, and change together with its rows;
-//! * a freeze (`freeze`) happens between two batches, and freezes are numbered in ascending order.
+//! * a freeze happens between two batches, and freezes are numbered in ascending order.
 //!   A layer has the number of the freeze that created it.
 
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub struct Layer {
 
 /// The memtable. Cloning it is cheap and yields a point-in-time view.
 #[derive(Clone, Default)]
-pub struct Overlay {
+pub(crate) struct Overlay {
     pub newest: Tree,
     /// Newest first.
     pub frozen: Vec<Arc<Layer>>,

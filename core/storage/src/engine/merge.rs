@@ -125,7 +125,8 @@ pub fn merged(inputs: &[Arc<Sstable>], tombstones: bool) -> Result<MergeIterator
 
 impl SstableStore {
     /// Runs one merge if one is due. Returns whether a merge was due.
-    pub async fn merge_once(&self, bytes_per_second: u64) -> Result<bool, EngineError> {
+    #[cfg(test)]
+    pub(crate) async fn merge_once(&self, bytes_per_second: u64) -> Result<bool, EngineError> {
         self.merge_next(RateLimit::new(bytes_per_second)).await
     }
 

@@ -83,7 +83,7 @@ use futures::future::BoxFuture;
 use incoming::ReceivedCheckpoint;
 use minikv_base::types::KvError;
 use repair::ScrubPosition;
-use sstable_store::BytesWritten;
+use sstable_store::{BytesWritten, SstableStore};
 
 /// An engine failure. A key that cannot be read is never reported as absent.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -234,21 +234,43 @@ pub trait Engine: View + 'static {
     fn written(&self) -> BytesWritten {
         BytesWritten::default()
     }
+    /// The files of the checkpoints, unless another node has the rows.
+    fn sstables(&self) -> Option<&Arc<SstableStore>>;
     /// Damaged files, found by reads and by scrubbing.
-    fn damage(&self) -> Vec<DamagedFile>;
+    fn damage(&self) -> Vec<DamagedFile> {
+        self.sstables()
+            .map_or_else(Vec::new, |files| files.damage())
+    }
     /// Resolves when damage is found after this call.
     fn next_damage(&self) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::pending())
+        match self.sstables() {
+            Some(files) => files.damage_list.next(),
+            None => Box::pin(std::future::pending()),
+        }
     }
     /// Files that were repaired since the engine was opened.
-    fn repaired(&self) -> Vec<RepairedFile>;
+    fn repaired(&self) -> Vec<RepairedFile> {
+        self.sstables()
+            .map_or_else(Vec::new, |files| files.repaired())
+    }
     /// Repairs damaged files from their mirror copies and returns the repaired files.
-    fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>>;
+    fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>> {
+        match self.sstables().cloned() {
+            Some(files) => on_env_thread("repair", async move { files.repair().await }),
+            None => Box::pin(std::future::ready(Ok(Vec::new()))),
+        }
+    }
     /// Verifies the next SSTable block in every copy. Returns the bytes read, or `None` at the end.
-    fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64>;
+    fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
+        self.sstables()?.scrub_next(position)
+    }
     /// Checks for checkpoint files that were deleted or truncated, and records them as damaged.
     /// Does not read the files.
-    fn check_files(&self) {}
+    fn check_files(&self) {
+        if let Some(files) = self.sstables() {
+            files.check_files();
+        }
+    }
 }
 
 /// Runs work that blocks on a real disk on its own thread.

@@ -16,7 +16,6 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 
 use super::budget::{BudgetShare, OverlayBudget};
-use super::damage::{DamagedFile, RepairedFile};
 use super::digest::{delta, row_hash};
 use super::export::Export;
 use super::gaps::{Gap, GapSink, Gaps, ViewGaps};
@@ -25,7 +24,6 @@ use super::manifest::StoreKind;
 use super::memtable::{FreezePoint, Overlay};
 use super::merge::Merger;
 use super::merge_iterator::{MergeIterator, MergeSource};
-use super::repair::ScrubPosition;
 use super::row::MemtableRow;
 use super::sstable_set::{SstableSet, failed};
 use super::sstable_store::{BytesWritten, SstableStore, StoreOptions};
@@ -438,29 +436,8 @@ impl Engine for Native {
         self.0.store.written()
     }
 
-    fn damage(&self) -> Vec<DamagedFile> {
-        self.0.store.damage()
-    }
-
-    fn next_damage(&self) -> BoxFuture<'_, ()> {
-        self.0.store.damage_list.next()
-    }
-
-    fn repaired(&self) -> Vec<RepairedFile> {
-        self.0.store.repaired()
-    }
-
-    fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>> {
-        let inner = self.0.clone();
-        on_env_thread("repair", async move { inner.store.repair().await })
-    }
-
-    fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
-        self.0.store.scrub_next(position)
-    }
-
-    fn check_files(&self) {
-        self.0.store.check_files();
+    fn sstables(&self) -> Option<&Arc<SstableStore>> {
+        Some(&self.0.store)
     }
 }
 

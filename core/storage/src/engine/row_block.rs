@@ -47,7 +47,7 @@ pub(crate) fn take_varint(bytes: &[u8], at: &mut usize) -> Option<u64> {
 
 /// Builds the body of a block of rows.
 #[derive(Default)]
-pub struct RowsBuilder {
+pub(crate) struct RowsBuilder {
     body: Vec<u8>,
     restarts: Vec<u32>,
     last: Vec<u8>,

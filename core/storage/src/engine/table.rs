@@ -246,7 +246,7 @@ impl<D: Database> DatabaseTable<D> {
     }
 
     /// Rows and tombstones loaded since the table was opened; 0 if it was complete.
-    pub fn rows_loaded(&self) -> u64 {
+    pub(crate) fn rows_loaded(&self) -> u64 {
         self.rows_loaded.load(Ordering::Relaxed)
     }
 

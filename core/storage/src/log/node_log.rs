@@ -373,7 +373,8 @@ impl Log {
     }
 
     /// Bytes of cached entries.
-    pub fn cached_bytes(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn cached_bytes(&self) -> usize {
         self.shared.cached.load(Ordering::Relaxed)
     }
 

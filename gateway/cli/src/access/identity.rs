@@ -18,7 +18,7 @@ use minikv_client::pages::{Paged, read_list};
 
 /// The server, and a tenant on it.
 #[derive(Args, Debug)]
-pub struct TenantScopeArgs {
+pub(crate) struct TenantScopeArgs {
     /// Tenant to operate on; defaults to your own
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,

@@ -26,7 +26,7 @@ const COLUMNS: [&str; 6] = [
 ];
 
 #[derive(Args, Debug)]
-pub struct MonthArgs {
+pub(crate) struct MonthArgs {
     /// Show each tenant's storage, traffic and requests in this month (UTC), such as 2027-01
     #[arg(long, value_name = "YYYY-MM")]
     pub month: Option<Month>,

@@ -82,7 +82,7 @@ enum NotifyTargetCommand {
 
 /// The tenants that may use a target or a site.
 #[derive(Args, Debug)]
-pub struct AllowedTenantsArgs {
+pub(crate) struct AllowedTenantsArgs {
     /// Let only this tenant's buckets use it; can be repeated. Defaults to its current tenants, or to `default` if it is new
     #[arg(long = "tenant", value_name = "NAME")]
     tenants: Vec<String>,

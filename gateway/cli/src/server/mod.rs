@@ -43,7 +43,7 @@ Flags override environment variables, which override the config file. To read a 
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(after_help = EXAMPLES)]
-pub struct ServerArgs {
+pub(crate) struct ServerArgs {
     /// Config file (TOML) [env: MINIKV_CONFIG]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,

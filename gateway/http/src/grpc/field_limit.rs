@@ -14,7 +14,7 @@ use tonic::codec::{DecodeBuf, Decoder};
 /// Maximum number of fields in a message. For comparison, a batch has at most 1000 writes.
 const MAX_FIELDS: usize = 10_000;
 
-pub struct FieldLimitDecoder<M>(PhantomData<M>);
+pub(crate) struct FieldLimitDecoder<M>(PhantomData<M>);
 
 impl<M> Default for FieldLimitDecoder<M> {
     fn default() -> FieldLimitDecoder<M> {

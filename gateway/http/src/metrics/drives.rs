@@ -153,7 +153,7 @@ struct OfWork {
 }
 
 #[derive(Clone, Default, Debug)]
-pub struct DriveCollector {
+pub(crate) struct DriveCollector {
     metrics: Arc<Mutex<Option<DriveMetrics>>>,
     direct: Arc<Mutex<DirectWriteCounts>>,
     snapshots: Arc<Mutex<Option<SnapshotState>>>,

@@ -28,7 +28,7 @@ pub struct Reading {
 }
 
 #[derive(Clone, Default, Debug)]
-pub struct NodeCollector(Arc<Mutex<Option<Reading>>>);
+pub(crate) struct NodeCollector(Arc<Mutex<Option<Reading>>>);
 
 impl NodeCollector {
     pub fn read(&self, reading: Reading) {

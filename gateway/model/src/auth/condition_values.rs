@@ -16,7 +16,7 @@ use crate::object::dates;
 use crate::object::tags::Tags;
 
 /// A caller's request, and the object that it targets.
-pub struct CallFacts<'a> {
+pub(crate) struct CallFacts<'a> {
     pub caller: &'a Caller,
     /// The 12-digit account number of the bucket's tenant.
     pub account: &'a str,

@@ -28,7 +28,7 @@ pub const ACTIONS: [&str; 3] = [WEB_IDENTITY, CLIENT_GRANTS, LDAP_IDENTITY];
 const MAX_SECONDS: u64 = 12 * HOUR;
 const MAX_REQUESTED_SECONDS: u64 = 365 * 24 * HOUR;
 
-pub struct FailedSignIn {
+pub(crate) struct FailedSignIn {
     pub error: WireError,
     pub user: Option<RejectedUser>,
 }

@@ -28,7 +28,7 @@ pub enum Request {
 }
 
 /// The fields of a form, by name.
-pub struct StsForm<'a>(pub &'a [(String, String)]);
+pub(crate) struct StsForm<'a>(pub &'a [(String, String)]);
 
 /// A `ValidationError` with AWS's message.
 fn unfit(value: &str, parameter: &str, constraint: &str) -> WireError {

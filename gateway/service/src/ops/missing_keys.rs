@@ -22,10 +22,10 @@ use crate::tenancy::identity::rows::KINDS_WITH_SECRETS;
 use crate::tenancy::identity::sealed::master_keys_of_row;
 use crate::tenancy::paging::TableReader;
 
+/// The job that fails while stored data needs a key that the key ring lacks.
+pub const KEY_CHECK_JOB: &str = "master-keys";
 const PAGE_SIZE: u32 = 1_000;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// After this many consecutive rejections the search fails, so that its job reports the overload.
-const MAX_RETRIES: u32 = 300;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum SearchDepth {
@@ -138,7 +138,8 @@ async fn in_versions(
         let key = String::from_utf8_lossy(&version.key);
         Some((id, format!("the object {}/{key}", bucket.name)))
     };
-    let (mut from, mut retries) = (ListPoint::default(), 0);
+    let mut from = ListPoint::default();
+    let overload = kv.jobs().register_for(KEY_CHECK_JOB, "overload");
     loop {
         let request = ListRequest {
             after: from.after.clone(),
@@ -150,17 +151,18 @@ async fn in_versions(
         };
         let page = match kv.list_bounded(bucket, request).await {
             // Starting again could keep the search of a large, busy store from ever ending.
-            Err(KvError::SlowDown(_)) if retries < MAX_RETRIES => {
-                retries += 1;
+            Err(error @ KvError::SlowDown(_)) => {
+                overload.failed(error);
                 clock::sleep(RETRY_DELAY).await;
                 continue;
             }
             page => page?,
         };
+        overload.succeeded();
         let found = page.items.iter().find_map(in_item);
         match page.resume {
             Some(next) if found.is_none() && depth == SearchDepth::All => {
-                (from, retries) = (next, 0);
+                from = next;
             }
             _ => return Ok(found),
         }

@@ -19,7 +19,7 @@ use minikv_model::object::network::IpNetwork;
 use super::address::TargetUrl;
 
 #[derive(Clone, Debug)]
-pub struct Proxy {
+pub(crate) struct Proxy {
     pub url: TargetUrl,
     /// The value of `Proxy-Authorization`.
     pub authorization: Option<HeaderValue>,

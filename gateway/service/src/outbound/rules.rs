@@ -28,7 +28,7 @@ pub struct SubscribedBucket {
 }
 
 pub type SubscribedBuckets = BTreeMap<BucketId, SubscribedBucket>;
-pub type ByTarget = BTreeMap<String, SubscribedBuckets>;
+pub(crate) type ByTarget = BTreeMap<String, SubscribedBuckets>;
 
 pub(crate) fn by_target(buckets: &[Bucket]) -> ByTarget {
     let mut targets = ByTarget::new();

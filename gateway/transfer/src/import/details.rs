@@ -64,7 +64,7 @@ impl Details {
 
 /// What is known about the attributes that the listings of a bucket do not show.
 #[derive(Clone, Copy, Default)]
-pub struct ListingEvidence {
+pub(crate) struct ListingEvidence {
     /// MinIO omits tags that the access key may not read.
     pub source_shows_all_tags: bool,
     pub destination_has_no_lock: bool,

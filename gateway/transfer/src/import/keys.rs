@@ -28,7 +28,7 @@ struct Resume {
 }
 
 /// Copies the keys of one bucket.
-pub struct OneBucket<'a> {
+pub(crate) struct OneBucket<'a> {
     pub transfer: Transfer<'a>,
     pub source: BucketListing<'a>,
     pub here: BucketListing<'a>,

@@ -80,7 +80,7 @@ pub struct Dated {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ByDate {
+pub(crate) enum ByDate {
     Complete,
     CopyFrom(usize),
     /// Keep the destination's newest version. It was written by another client, or after the

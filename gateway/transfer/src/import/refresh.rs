@@ -25,7 +25,7 @@ use minikv_client::{CliClient, ClientCall};
 /// Versions of one key that are compared at the same time.
 const PARALLEL_VERSIONS: usize = 8;
 
-pub struct Refresh<'a> {
+pub(crate) struct Refresh<'a> {
     pub transfer: &'a Transfer<'a>,
     pub source: &'a BucketListing<'a>,
     pub evidence: ListingEvidence,

@@ -63,7 +63,7 @@ pub enum Copied {
 }
 
 /// The result of one attempt.
-pub enum CopyAttempt {
+pub(crate) enum CopyAttempt {
     Copied(Copied),
     /// The object at the source differs from the listed one.
     Changed(SourceObjectInfo),
@@ -92,7 +92,7 @@ impl SourceObjectInfo {
 
 /// How closely the copy can match the source's ETag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum EtagStrategy {
+pub(crate) enum EtagStrategy {
     /// The copy has the same ETag.
     SameEtag,
     /// The ETag is not an MD5. A multipart object keeps the same parts.

@@ -35,7 +35,7 @@ const UNRELIABLE_SIZES: [u64; 4] = [0, 4 << 10, 16 << 10, 64 << 10];
 const PARALLEL_PARTS: usize = 4;
 pub const DEFAULT_TYPE: &str = "application/octet-stream";
 
-pub struct ObjectUpload<'a> {
+pub(crate) struct ObjectUpload<'a> {
     pub client: &'a CliClient,
     pub uploads: &'a OpenUploads,
     pub bucket: &'a str,

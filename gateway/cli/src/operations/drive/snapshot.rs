@@ -25,7 +25,7 @@ use minikv_client::output::{Output, visible};
 use minikv_client::restore_errors::START_OVER;
 
 #[derive(Args, Debug)]
-pub struct SnapshotArgs {
+pub(crate) struct SnapshotArgs {
     #[command(subcommand)]
     what: SnapshotCommand,
 }

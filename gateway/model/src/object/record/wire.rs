@@ -116,7 +116,7 @@ pub struct Etags {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct WirePart {
+pub(crate) struct WirePart {
     #[prost(message, repeated, tag = "1")]
     pub checksums: Vec<WireChecksum>,
     /// 32 bytes.

@@ -83,7 +83,7 @@ pub struct Port<'a> {
 
 /// The decision for this node.
 #[derive(Debug)]
-pub enum BootstrapDecision {
+pub(crate) enum BootstrapDecision {
     /// All nodes are empty, and this one is the first.
     Begin,
     Join {

@@ -35,7 +35,7 @@ pub struct File {
 /// A request that was rejected before its bucket was looked up. Whether the bucket has logging
 /// enabled is checked later, in a batch.
 #[derive(Debug)]
-pub struct UnresolvedLine {
+pub(crate) struct UnresolvedLine {
     /// The bucket name as the caller gave it.
     pub bucket: String,
     /// The caller, if the signature was valid.
@@ -57,7 +57,7 @@ pub enum BufferOutcome {
 }
 
 #[derive(Default)]
-pub struct AccessLogBuffer {
+pub(crate) struct AccessLogBuffer {
     growing: BTreeMap<(Arc<LoggedBucket>, u64), File>,
     full: Vec<File>,
     unfound: Vec<UnresolvedLine>,

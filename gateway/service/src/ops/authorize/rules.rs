@@ -23,7 +23,7 @@ use crate::tenancy::tenant::own_name;
 
 /// Cached rules for buckets that have settings, with the epoch at which they were read.
 #[derive(Default)]
-pub struct BucketRulesCache(RwLock<BTreeMap<BucketId, (u64, Arc<BucketRules>)>>);
+pub(crate) struct BucketRulesCache(RwLock<BTreeMap<BucketId, (u64, Arc<BucketRules>)>>);
 
 /// The maximum number of cached buckets. The cache is cleared when it is full.
 const REMEMBERED: usize = 1024;

@@ -13,7 +13,7 @@ use crate::store::Lock;
 const MARK: HeaderName = HeaderName::from_static(replica::HEADER);
 
 /// The attributes that are sent with the data.
-pub struct ReplicaHeaders<'a> {
+pub(crate) struct ReplicaHeaders<'a> {
     pub record: &'a ObjectRecord,
     pub tags: &'a Tags,
     /// `None` if the destination bucket has no object lock.

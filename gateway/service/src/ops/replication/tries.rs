@@ -87,7 +87,7 @@ struct Failures {
 
 /// The failing steps of one link.
 #[derive(Default)]
-pub struct Tries {
+pub(crate) struct Tries {
     attempts: u64,
     failing: BTreeMap<(u64, Step), Failures>,
 }

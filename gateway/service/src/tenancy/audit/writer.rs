@@ -29,7 +29,7 @@ pub struct AuditBatch {
 
 /// Batches that are not in the store yet.
 #[derive(Default)]
-pub struct BatchQueue {
+pub(crate) struct BatchQueue {
     batches: VecDeque<Arc<AuditBatch>>,
     bytes: usize,
     last_ms: u64,

@@ -222,7 +222,8 @@ impl CustomerKey {
     }
 
     /// The key's MD5 in base64, for responses.
-    pub fn md5_text(&self) -> String {
+    #[cfg(test)]
+    pub(crate) fn md5_text(&self) -> String {
         BASE64.encode(self.md5)
     }
 }

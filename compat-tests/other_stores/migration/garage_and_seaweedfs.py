@@ -1,6 +1,6 @@
 """Imports from and replicates to a real Garage and SeaweedFS, and imports from a store that decompresses gzip.
 
-  other_stores.py BINARY [TEST...]
+  garage_and_seaweedfs.py BINARY [TEST...]
 
 Requires boto3. The tests of a store are skipped unless `garage` or `weed` is in PATH.
 """
