@@ -190,7 +190,7 @@ impl EventFilter {
             version: version.as_deref(),
             rule: "",
         };
-        Some(event.record_with(KeyForm::Plain, object))
+        Some(event.record(KeyForm::Plain, object))
     }
 
     /// MinIO reports lifecycle deletions as removals, and `mc watch` has no separate event name for

@@ -26,7 +26,7 @@ use minikv_base::env::host;
 use minikv_base::jobs::JobError;
 use minikv_config::text_file;
 use minikv_model::object::encryption::keys::MasterKey;
-use minikv_model::object::encryption::ring::{KeyRing, RingError};
+use minikv_model::object::encryption::ring::RingError;
 use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_model::object::text::{self, Syntax};
 use minikv_node::drives::KEY_RING_REQUIRED;
@@ -133,20 +133,8 @@ pub(crate) fn require_private(named: Option<&Path>) -> Result<(), KeyringError> 
     Ok(())
 }
 
-/// Reads a ring that no KMS protects. `None` when there is no such file.
-pub fn read(file: impl Into<DiskPath>) -> Result<Option<KeyRing>, KeyringError> {
-    read_with(&file.into(), KeyRing::parse)
-}
-
 /// `None` when there is no such file.
 pub fn read_stored(file: &DiskPath) -> Result<Option<StoredRing>, KeyringError> {
-    read_with(file, StoredRing::parse)
-}
-
-fn read_with<T>(
-    file: &DiskPath,
-    parse: fn(&str) -> Result<T, RingError>,
-) -> Result<Option<T>, KeyringError> {
     let path = &file.path;
     let io = |cause| KeyringError::Io {
         path: path.to_owned(),
@@ -157,7 +145,7 @@ fn read_with<T>(
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(cause) => return Err(io(cause)),
     };
-    let ring = parse(&text).map_err(|cause| KeyringError::Bad {
+    let ring = StoredRing::parse(&text).map_err(|cause| KeyringError::Bad {
         path: path.to_owned(),
         cause,
     })?;
@@ -178,19 +166,6 @@ fn read_text(file: &DiskPath) -> io::Result<zeroize::Zeroizing<String>> {
     let text = text::read(&bytes, Syntax::Toml)
         .map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))?;
     Ok(text.into_owned().into())
-}
-
-/// Opens or creates a ring that no KMS protects, as a server does at startup.
-pub fn open(data_dir: impl Into<DiskPath>, named: Option<&Path>) -> Result<KeyRing, KeyringError> {
-    let data_dir = data_dir.into();
-    let file = file_in(&data_dir, named);
-    if let Some(ring) = read(&file)? {
-        return Ok(ring);
-    }
-    require_first_start(&data_dir, named)?;
-    change(&file, |ring| {
-        ring.map_or_else(|| KeyRing::new(FIRST_KEY, new_key()), Ok)
-    })
 }
 
 /// The ring that a server starts with.
@@ -246,21 +221,6 @@ fn require_first_start(data_dir: &DiskPath, named: Option<&Path>) -> Result<(), 
 
 pub fn new_key() -> MasterKey {
     MasterKey::of_random(random_key())
-}
-
-/// Changes the file under the lock. The change is durable when this returns.
-pub fn change(
-    file: impl Into<DiskPath>,
-    how: impl FnOnce(Option<KeyRing>) -> Result<KeyRing, RingError>,
-) -> Result<KeyRing, KeyringError> {
-    let file = file.into();
-    let _lock = lock(&file).map_err(|cause| io_error(&file, cause))?;
-    let ring = how(read(&file)?).map_err(|cause| KeyringError::Bad {
-        path: file.path.clone(),
-        cause,
-    })?;
-    write(&file, &ring.stored())?;
-    Ok(ring)
 }
 
 /// Durably replaces the file if it still holds `old`. Returns whether it did.
@@ -401,44 +361,32 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    #[test]
-    fn first_start_creates_a_ring_readable_only_by_its_owner() {
+    async fn open(dir: &Path, named: Option<&Path>) -> Result<StoredRing, KeyringError> {
+        open_stored(&dir.into(), named, &Kms::default()).await
+    }
+
+    #[tokio::test]
+    async fn first_start_creates_a_ring_readable_only_by_its_owner() {
         let dir = tempfile::tempdir().unwrap();
-        let ring = open(dir.path(), None).unwrap();
+        let ring = open(dir.path(), None).await.unwrap();
         let file = path(dir.path(), None);
         let mode = std::fs::metadata(&file).unwrap().mode();
         assert_eq!(mode & 0o777, 0o600);
-        assert_eq!(open(dir.path(), None).unwrap(), ring, "and keeps it");
-        assert_eq!(ring.current_name(), FIRST_KEY);
+        assert_eq!(open(dir.path(), None).await.unwrap(), ring, "and keeps it");
+        assert_eq!(ring.current, FIRST_KEY);
     }
 
     /// A mistyped path must not create a second ring.
-    #[test]
-    fn configured_ring_must_exist() {
+    #[tokio::test]
+    async fn configured_ring_must_exist() {
         let dir = tempfile::tempdir().unwrap();
         let named = dir.path().join("keys.toml");
-        let error = open(dir.path(), Some(&named)).unwrap_err();
+        let error = open(dir.path(), Some(&named)).await.unwrap_err();
         assert!(error.to_string().contains("minikv key add"), "{error}");
         std::fs::write(&named, "current = \"a\"").unwrap();
         assert!(matches!(
-            open(dir.path(), Some(&named)),
+            open(dir.path(), Some(&named)).await,
             Err(KeyringError::Bad { .. })
         ));
-    }
-
-    #[test]
-    fn rotation_keeps_existing_keys() {
-        let dir = tempfile::tempdir().unwrap();
-        let before = open(dir.path(), None).unwrap();
-        let file = path(dir.path(), None);
-        let rotated = change(&file, |ring| {
-            let mut ring = ring.unwrap();
-            ring.rotate(FIRST_KEY, new_key())?;
-            Ok(ring)
-        })
-        .unwrap();
-        let old = before.current().unwrap().newest().id();
-        assert!(rotated.master(old).is_some());
-        assert_eq!(read(&file).unwrap(), Some(rotated));
     }
 }

@@ -1,5 +1,6 @@
 //! The key ring: rotation, missing keys, and changes to its file.
 
+use std::path::Path;
 use std::time::Duration;
 
 use minikv_model::object::encryption::ring::KeyRing;
@@ -7,6 +8,10 @@ use minikv_server::keyring::{self, new_key};
 
 use crate::wire::encryption::{Kind, expect, store, writing};
 use crate::wire::world::{World, noise};
+
+fn save(file: &Path, ring: &KeyRing) {
+    keyring::write(&file.into(), &ring.stored()).unwrap();
+}
 
 fn rotated(ring: &KeyRing, name: &str) -> KeyRing {
     let mut ring = ring.clone();
@@ -79,7 +84,8 @@ async fn changed_key_ring_is_reloaded_without_a_restart() {
     let world = World::with_bucket().await;
     let dir = tempfile::tempdir().unwrap();
     let file = keyring::path(dir.path(), None);
-    let ring = keyring::open(dir.path(), None).unwrap();
+    let ring = KeyRing::new(keyring::FIRST_KEY, new_key()).unwrap();
+    save(&file, &ring);
     world.ops.replace_ring(ring.clone());
     let watching = tokio::spawn(keyring::follow(
         file.clone().into(),
@@ -88,10 +94,8 @@ async fn changed_key_ring_is_reloaded_without_a_restart() {
         true,
     ));
     tokio::time::sleep(Duration::from_millis(100)).await;
-    let rotated = keyring::change(&file, |ring| {
-        Ok(rotated(&ring.unwrap(), keyring::FIRST_KEY))
-    });
-    let rotated = rotated.unwrap();
+    let rotated = rotated(&ring, keyring::FIRST_KEY);
+    save(&file, &rotated);
     for _ in 0..100 {
         if *world.ops.ring() != ring {
             break;
@@ -139,7 +143,7 @@ async fn older_or_foreign_key_ring_takes_no_key_from_a_running_server() {
     ));
     tokio::time::sleep(Duration::from_secs(1)).await;
     for ring in [older, KeyRing::new("main", new_key()).unwrap()] {
-        keyring::change(&file, |_| Ok(ring.clone())).unwrap();
+        save(&file, &ring);
         tokio::time::sleep(Duration::from_secs(4)).await;
         assert_eq!(world.ops.ring().keys(), ring.keys());
         expect(&world, "/bucket/key", &body, Kind::S3).await;
@@ -167,12 +171,15 @@ async fn foreign_key_is_not_current_after_the_right_ring_is_put_back() {
     ));
     tokio::time::sleep(Duration::from_secs(1)).await;
     for ring in [KeyRing::new("main", new_key()).unwrap(), own] {
-        keyring::change(&file, |_| Ok(ring.clone())).unwrap();
+        save(&file, &ring);
         let is_loaded = || world.ops.ring().keys() == ring.keys();
         minikv_tests::Poller::within_secs(20)
             .until("the ring is in use", is_loaded)
             .await;
-        assert_eq!(keyring::read(file.as_path()).unwrap(), Some(ring));
+        assert_eq!(
+            keyring::read_stored(&file.as_path().into()).unwrap(),
+            Some(ring.stored())
+        );
     }
     watching.abort();
     world.stop().await;

@@ -4,6 +4,7 @@ use minikv_base::types::preserved::alias_of;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::canonical::encode;
 use minikv_model::auth::principal::Principal;
+use minikv_model::object::event_object::EventObject;
 use minikv_model::object::s3_event::{EventName, KeyForm, S3Event};
 use minikv_service::ops::{WatchObjects, watch_objects};
 use minikv_service::tenancy::bucket::BucketRef;
@@ -182,7 +183,7 @@ async fn delete_marker_has_its_preserved_id_in_responses_and_events() {
             rule: "",
         };
         assert_eq!(
-            event.record(KeyForm::Plain)["s3"]["object"]["versionId"],
+            event.record(KeyForm::Plain, &EventObject::from_change(event.change))["s3"]["object"]["versionId"],
             IDS[0]
         );
     }

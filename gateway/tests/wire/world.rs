@@ -149,8 +149,10 @@ impl World {
 
     /// Replaces this test's key ring with the one that the nodes use to encrypt secret keys.
     pub async fn use_key_ring_of_cluster(&self) {
-        let ring = minikv_server::cluster::keyring_sync::read(&self.node.kv()).await;
-        self.ops.replace_ring(ring.unwrap());
+        let (kv, kms) = (self.node.kv(), minikv_server::kms::Kms::default());
+        let shared = minikv_server::cluster::keyring_sync::synchronize(&kv, None, &kms).await;
+        self.ops
+            .replace_ring(kms.unlock(&shared.unwrap().ring).await);
     }
 
     pub fn data_dir(&self) -> &std::path::Path {

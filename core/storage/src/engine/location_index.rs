@@ -638,12 +638,15 @@ impl RowSource for RowsOf<'_> {
     }
 }
 
-impl Liveness for LocationIndex {
-    fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64) {
+impl LocationIndex {
+    /// Bytes and number of the live items in a segment.
+    pub fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64) {
         let live = self.live(stream, segment);
         (live.bytes, live.items)
     }
+}
 
+impl Liveness for LocationIndex {
     fn live_items(
         &self,
         stream: Stream,

@@ -37,8 +37,6 @@ use super::shared::{Shared, WrittenItems};
 
 /// Reports which items are live. Implemented by the location index.
 pub trait Liveness: Send + Sync {
-    /// Bytes and number of the live items in a segment.
-    fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64);
     fn live_items(
         &self,
         stream: Stream,
@@ -65,14 +63,6 @@ impl SegmentInfo {
     pub fn file_name(&self) -> String {
         Segment::name(self.stream, self.number)
     }
-}
-
-/// Bytes that a segment's live items will occupy once moved, including record overhead. For small
-/// items the overhead exceeds the data. Ignoring it would make a segment full of small items look
-/// almost empty, and it would be compacted over and over.
-pub(super) fn packed(live: &dyn Liveness, stream: Stream, segment: u32) -> u64 {
-    let (bytes, items) = live.live_in(stream, segment);
-    packed_len(bytes, items)
 }
 
 /// The size of `items` items that total `bytes`, including record overhead.
@@ -131,29 +121,6 @@ fn info(shared: &Shared, stream: Stream, number: u32, length: u32) -> SegmentInf
 fn is_deletable(shared: &Shared, stream: Stream, number: u32) -> bool {
     let info = info(shared, stream, number, 0);
     !info.open && !info.needed
-}
-
-/// See `Log::victims`. A segment qualifies only if its live items leave space for one more record,
-/// because up to one record's length can remain unused at the end of any segment.
-pub(super) fn victims(
-    shared: &Shared,
-    live: &dyn Liveness,
-    max_live: f64,
-) -> Vec<(SegmentInfo, u64)> {
-    let worth_it = |segment: &SegmentInfo, packed: u64| {
-        let (_, items) = live.live_in(segment.stream, segment.number);
-        let one = packed / items.max(1);
-        let length = u64::from(segment.length);
-        packed as f64 <= (length as f64 * max_live).min(length.saturating_sub(one) as f64)
-    };
-    let mut victims: Vec<(SegmentInfo, u64)> = segments(shared)
-        .into_iter()
-        .filter(|segment| !segment.open && !segment.needed)
-        .map(|segment| (segment, packed(live, segment.stream, segment.number)))
-        .filter(|(segment, packed)| worth_it(segment, *packed))
-        .collect();
-    victims.sort_by_key(|(segment, live)| (*live, segment.stream, segment.number));
-    victims
 }
 
 /// See `Log::empty_segment`.

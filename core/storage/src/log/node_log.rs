@@ -506,12 +506,6 @@ impl Log {
         compaction::segments(&self.shared)
     }
 
-    /// Segments worth compacting, each with the size that its live items will have once moved. Live
-    /// items make up at most `max_live` (0 to 1) of each segment. Sorted by live bytes, ascending.
-    pub fn victims(&self, live: &dyn Liveness, max_live: f64) -> Vec<(SegmentInfo, u64)> {
-        compaction::victims(&self.shared, live, max_live)
-    }
-
     /// The items that were written to a sealed segment, live or not. Damage may cut the list short.
     pub fn contents_blocking(&self, stream: Stream, number: u32) -> Vec<(LogItem, Position)> {
         super::contents::list(&self.shared, stream, number)

@@ -81,7 +81,7 @@ pub fn wants(rule: &NotificationRule, event: EventName, change: &KeyChange) -> b
 /// One element of `Records`. What the change feed does not record is empty, because consumers with a
 /// fixed schema require the fields.
 pub fn record(event: &S3Event<'_>, object: &EventObject) -> Value {
-    let mut record = event.record_with(KeyForm::Escaped, object);
+    let mut record = event.record(KeyForm::Escaped, object);
     let principal = record["userIdentity"]["principalId"].clone();
     let address = record["requestParameters"]["sourceIPAddress"].take();
     record["eventVersion"] = "2.0".into();

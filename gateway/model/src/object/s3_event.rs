@@ -133,13 +133,8 @@ pub struct S3Event<'a> {
 }
 
 impl S3Event<'_> {
-    /// Builds one element of the `Records` array.
-    pub fn record(&self, form: KeyForm) -> Value {
-        self.record_with(form, &EventObject::from_change(self.change))
-    }
-
-    /// Like `record`, with details that the change may lack.
-    pub fn record_with(&self, form: KeyForm, details: &EventObject) -> Value {
+    /// Builds one element of the `Records` array. `object` has details that the change may lack.
+    pub fn record(&self, form: KeyForm, details: &EventObject) -> Value {
         let key = String::from_utf8_lossy(&self.change.key);
         let key = match form {
             KeyForm::Plain => key,
@@ -178,16 +173,6 @@ impl S3Event<'_> {
                 },
                 "object": object,
             },
-        })
-    }
-
-    /// The body of a request to a webhook, with the two fields that MinIO adds.
-    pub fn delivery(&self) -> Value {
-        let key = String::from_utf8_lossy(&self.change.key);
-        json!({
-            "EventName": self.name.as_str(),
-            "Key": format!("{}/{key}", self.bucket),
-            "Records": [self.record(KeyForm::Escaped)],
         })
     }
 }
@@ -237,7 +222,8 @@ mod tests {
     #[test]
     fn event_matches_the_s3_format() {
         let put = change(ChangeKind::Put, ChangeCause::Request);
-        let record = event(&put, EventName::Put).record(KeyForm::Escaped);
+        let record =
+            event(&put, EventName::Put).record(KeyForm::Escaped, &EventObject::from_change(&put));
         let expected = json!({
             "eventVersion": "2.1",
             "eventSource": "aws:s3",
@@ -260,16 +246,14 @@ mod tests {
             }
         });
         assert_eq!(record, expected);
-        let told = event(&put, EventName::Put).delivery();
-        assert_eq!(told["Key"], "photos/2026/a b.jpg");
-        assert_eq!(told["Records"], json!([expected]));
 
         let gone = change(ChangeKind::DeleteMarker, ChangeCause::Request);
         let gone = S3Event {
             version: Some("null"),
             ..event(&gone, EventName::DeleteMarkerCreated)
         };
-        let object = &gone.record(KeyForm::Plain)["s3"]["object"];
+        let object =
+            &gone.record(KeyForm::Plain, &EventObject::from_change(gone.change))["s3"]["object"];
         assert_eq!(
             *object,
             json!({ "key": "2026/a b.jpg", "versionId": "null", "sequencer": "00000000002a1000" })

@@ -50,27 +50,10 @@ pub enum SharedRingError {
 }
 
 /// The result of `synchronize`.
-pub(crate) struct Synchronized {
+pub struct Synchronized {
     pub ring: StoredRing,
     /// Why a change in this node's file is not part of `ring` yet.
     pub postponed: Option<JobError>,
-}
-
-/// Returns the cluster's ring, merged with this node's keys. On return, the merged ring is stored
-/// on a majority of disks and in this node's file. Keys that a KMS protects stay locked.
-pub async fn share(kv: &Kv, data_dir: impl Into<DiskPath>) -> Result<KeyRing, SharedRingError> {
-    without_kms(kv, Some(&data_dir.into())).await
-}
-
-/// Reads the cluster's ring, for a gateway. Keys that a KMS protects stay locked.
-pub async fn read(kv: &Kv) -> Result<KeyRing, SharedRingError> {
-    without_kms(kv, None).await
-}
-
-async fn without_kms(kv: &Kv, data_dir: Option<&DiskPath>) -> Result<KeyRing, SharedRingError> {
-    let kms = Kms::default();
-    let ring = synchronize(kv, data_dir, &kms).await?.ring;
-    Ok(kms.unlock(&ring).await)
 }
 
 /// Like `synchronize`, but outlasts an election or a busy leader, which would otherwise end the process.
@@ -94,7 +77,7 @@ pub(crate) async fn synchronize_at_startup(
 }
 
 /// Merges the rings of group 0 and of this node's file, and stores the result in both.
-pub(crate) async fn synchronize(
+pub async fn synchronize(
     kv: &Kv,
     data_dir: Option<&DiskPath>,
     kms: &Kms,
@@ -256,22 +239,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(Env::real(), NodeOptions::new(dir.path().join("store")));
         let node = node.await.unwrap();
-        let (kv, path) = (node.kv(), keyring::path(dir.path(), None));
-        let first = share(&kv, dir.path()).await.unwrap();
-        let add = |name: &'static str| {
-            keyring::change(&path, |ring| {
-                let mut ring = ring.unwrap();
-                ring.add(name, new_key())?;
-                Ok(ring)
-            })
-        };
-        let added = add("payroll").unwrap();
-        let (file, outdated) = (DiskPath::from(path.clone()), first.stored());
-        assert!(!keyring::replace(&file, Some(&outdated), &outdated).unwrap());
-        assert_eq!(read(&kv).await.unwrap(), first);
-        let shared = share(&kv, dir.path()).await.unwrap();
-        assert_eq!(shared, added);
-        assert_eq!(read(&kv).await.unwrap(), shared);
+        let (kv, kms, dir) = (node.kv(), Kms::default(), DiskPath::from(dir.path()));
+        let ring_of = async |dir| synchronize(&kv, dir, &kms).await.unwrap().ring;
+        let (first, file) = (ring_of(Some(&dir)).await, keyring::file_in(&dir, None));
+        let mut added = first.clone();
+        added.add("payroll", new_key()).unwrap();
+        assert!(keyring::replace(&file, Some(&first), &added).unwrap());
+        assert!(!keyring::replace(&file, Some(&first), &first).unwrap());
+        assert_eq!(ring_of(None).await, first);
+        assert_eq!(ring_of(Some(&dir)).await, added);
+        assert_eq!(ring_of(None).await, added);
         node.shutdown(Duration::from_secs(10)).await;
     }
 }

@@ -178,7 +178,7 @@ impl Kms {
     }
 
     /// The ring with all keys that are available. `unlock_error` says why any others are locked.
-    pub(crate) async fn unlock(&self, ring: &StoredRing) -> KeyRing {
+    pub async fn unlock(&self, ring: &StoredRing) -> KeyRing {
         let failed_at = self.failure.lock().as_ref().map(|(at, _)| *at);
         if failed_at.is_none_or(|at| at.elapsed() >= RETRY_INTERVAL) {
             let error = self.load(ring).await.err();

@@ -42,7 +42,9 @@ async fn saved_copy_is_removed_only_if_the_ring_has_its_keys() {
     let home = tempfile::tempdir().unwrap();
     let dir = DiskPath::from(home.path());
     let (file, saved) = (dir.join("keyring.toml"), dir.join("keyring.toml.saved-1"));
-    let plain = keyring::open(&dir, None).unwrap().stored();
+    let plain = keyring::open_stored(&dir, None, &Kms::default())
+        .await
+        .unwrap();
     let ring = protect(&with_static_key(), &file).await;
     let foreign = StoredRing::new("minikv", new_key()).unwrap();
     for (copy, is_kept) in [(plain, false), (foreign, true)] {

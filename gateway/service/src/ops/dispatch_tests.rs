@@ -178,7 +178,9 @@ async fn overflowed_backlog_resumes_at_the_oldest_retained_change() {
     });
     let counts = Arc::new(DeliveryCounts::default());
     let queue = DeliveryQueue::new(kv.clone(), "busy", target.clone(), counts.clone(), (at, 0));
-    let work = task::spawn(Arc::new(queue.without_resync()).follow());
+    let queue = Arc::new(queue.without_resync());
+    queue.wake(&Default::default(), &kv.feed_now().await.unwrap());
+    let work = task::spawn(queue.serve(Arc::default()));
     until_counted(&target.taken, KEPT).await;
     work.abort();
     assert_eq!(counts.gaps.load(Ordering::SeqCst), 1);

@@ -159,7 +159,7 @@ pub use put_object::{PutObject, PutReply, put_object};
 pub use put_object_tagging::put_object_tagging;
 pub use quotas::{
     LimitChange, Quota, QuotaSubject, change_quota, continued_tenant, find_account, get_quota,
-    put_quota, tenant_ids, usage, usage_of_tenants, usage_page, usage_sample,
+    put_quota, tenant_ids, usage_of_tenants, usage_page, usage_sample,
 };
 pub use range::{MAX_VALUE_BYTES, RangeLine, RangeObjects, RangeReply, RangeStart, range_objects};
 pub use rate_limits::{change_rate_limits, follow_rate_limits, rate_limits};

@@ -80,17 +80,6 @@ fn of_users(mut tenants: Vec<TenantUsage>) -> Vec<TenantUsage> {
     tenants
 }
 
-/// The usage of all tenants and their buckets, sorted by name.
-pub async fn usage(ctx: &OpContext, caller: &Caller) -> Result<Vec<TenantUsage>, OpError> {
-    let store = open(ctx, caller, Action::ReadUsage).await?;
-    store
-        .kv()
-        .usage_of_all()
-        .await
-        .map(of_users)
-        .map_err(failed)
-}
-
 /// The usage of all tenants, without their buckets.
 pub async fn usage_of_tenants(
     ctx: &OpContext,
@@ -343,6 +332,8 @@ async fn find(
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::collections::BTreeSet;
+
     use minikv_model::auth::principal::Principal;
 
     use super::*;
@@ -368,8 +359,12 @@ mod tests {
                 create_bucket(ctx, &owner, call).await.unwrap();
             }
         }
-        let whole = Sample::of(0, (0, 0), &usage(ctx, root).await.unwrap());
-        assert_eq!(usage_sample(ctx, root).await.unwrap(), whole);
+        let whole = of_users(kv.usage_of_all().await.unwrap());
+        let sample = usage_sample(ctx, root).await.unwrap();
+        let buckets = whole.iter().flat_map(|tenant| &tenant.buckets);
+        let tenants = BTreeSet::from_iter(whole.iter().map(|tenant| tenant.id.0));
+        let buckets = BTreeSet::from_iter(buckets.map(|bucket| bucket.id.0));
+        assert!(sample.tenants.keys().eq(&tenants) && sample.buckets.keys().eq(&buckets));
         for rows in 1..=6 {
             let (mut joined, mut next) = (Vec::<TenantUsage>::new(), Some(Bytes::new()));
             while let Some(from) = next {
@@ -389,7 +384,7 @@ mod tests {
                 }
                 next = page.next;
             }
-            assert_eq!(joined, usage(ctx, root).await.unwrap(), "{rows} rows");
+            assert_eq!(joined, whole, "{rows} rows");
         }
     }
 }

@@ -389,7 +389,6 @@ mod tests {
 
     use super::*;
     use crate::ops::lookup_count_tests::{World, put};
-    use crate::ops::usage;
 
     fn write(bucket: &str, key: &str, len: usize) -> KeyWrite {
         KeyWrite::Put(Box::new(put(bucket, key, len)))
@@ -443,7 +442,7 @@ mod tests {
         };
         let failed = transact(&world.ctx, &world.who, request).await.unwrap_err();
         assert_eq!(failed.item, Some(TransactItem::Write(1)));
-        let tenants = usage(&world.ctx, &world.who).await.unwrap();
+        let tenants = world.node.kv().usage_of_all().await.unwrap();
         let all = tenants.iter().flat_map(|tenant| &tenant.buckets);
         let kept = all.map(|bucket| bucket.usage.reserved + bucket.usage.bytes);
         assert_eq!(kept.sum::<u64>(), 0);

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use crate::store::{BucketId, TenantId, TenantUsage};
+use crate::store::{BucketId, TenantId};
 
 /// Seconds between two samples.
 pub const STEP: u64 = 600;
@@ -46,27 +46,6 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// A sample of the current usage.
-    pub fn of(at: u64, (requests, since): (u64, u64), tenants: &[TenantUsage]) -> Sample {
-        let stored = |usage: &crate::store::Usage| {
-            let counted = usage.counted();
-            StoredUsage(counted.bytes, counted.objects)
-        };
-        let buckets = tenants.iter().flat_map(|tenant| &tenant.buckets);
-        Sample {
-            at,
-            requests,
-            since: since.min(at),
-            tenants: tenants
-                .iter()
-                .map(|tenant| (tenant.id.0, stored(&tenant.usage)))
-                .collect(),
-            buckets: buckets
-                .map(|bucket| (bucket.id.0, stored(&bucket.usage)))
-                .collect(),
-        }
-    }
-
     fn len(&self) -> usize {
         self.tenants.len() + self.buckets.len()
     }

@@ -56,10 +56,6 @@ fn live_items(
 }
 
 impl Liveness for SegmentListing {
-    fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64) {
-        self.locations.live_in(stream, segment)
-    }
-
     fn live_items(&self, _: Stream, _: u32) -> Result<Vec<(LogItem, LogLocation)>, Cause> {
         Ok(self.items.clone())
     }

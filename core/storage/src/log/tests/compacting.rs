@@ -19,6 +19,15 @@ pub struct TestLocationIndex {
 }
 
 impl TestLocationIndex {
+    fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64) {
+        let items = self.live_items(stream, segment).unwrap();
+        let bytes = items
+            .iter()
+            .map(|(_, location)| u64::from(location.len))
+            .sum();
+        (bytes, items.len() as u64)
+    }
+
     fn set(&self, item: LogItem, location: LogLocation) {
         self.now.lock().insert(item, location);
     }
@@ -51,14 +60,6 @@ impl TestLocationIndex {
 }
 
 impl Liveness for TestLocationIndex {
-    fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64) {
-        let items = self.live_items(stream, segment).unwrap();
-        let bytes = items
-            .iter()
-            .map(|(_, location)| u64::from(location.len))
-            .sum();
-        (bytes, items.len() as u64)
-    }
     fn live_items(
         &self,
         stream: Stream,
@@ -84,10 +85,26 @@ impl Liveness for TestLocationIndex {
     }
 }
 
+/// The segments that are at most `max_live` full, and whose live items leave space for another.
+fn victims(log: &Log, table: &TestLocationIndex, max_live: f64) -> Vec<SegmentInfo> {
+    let mut victims = Vec::new();
+    for segment in log.segments() {
+        let (bytes, items) = table.live_in(segment.stream, segment.number);
+        let (packed, length) = (packed_len(bytes, items), u64::from(segment.length));
+        let is_sparse =
+            packed as f64 <= length as f64 * max_live && packed + packed / items.max(1) <= length;
+        if is_sparse && !segment.open && !segment.needed {
+            victims.push((packed, segment));
+        }
+    }
+    victims.sort_by_key(|(packed, segment)| (*packed, segment.stream, segment.number));
+    victims.into_iter().map(|(_, segment)| segment).collect()
+}
+
 /// One full round: move live items out of the segments, checkpoint, delete the segments.
 async fn compact(log: &Log, table: &TestLocationIndex) -> Result<u64, LogError> {
     let mut moved = 0;
-    for (victim, _) in log.victims(table, 0.6) {
+    for victim in victims(log, table, 0.6) {
         let done = log
             .empty_segment(victim.stream, victim.number, table)
             .await?;
@@ -215,7 +232,7 @@ fn segments_with_unpurged_entries_are_never_deleted() {
         }
         log.purged(G1, id(1, 29)).await.unwrap();
         let table = TestLocationIndex::default();
-        assert!(log.victims(&table, 1.0).len() < log.segments().len() - 3);
+        assert!(victims(&log, &table, 1.0).len() < log.segments().len() - 3);
         let current = log.durable_end(Stream::Meta).segment();
         let mut kept = Vec::new();
         for number in 1..=current + 1 {

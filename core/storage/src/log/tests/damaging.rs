@@ -61,9 +61,6 @@ fn full_log(rolls: bool) -> SimDisk {
 struct Just(LogLocation);
 
 impl Liveness for Just {
-    fn live_in(&self, _: Stream, _: u32) -> (u64, u64) {
-        (1, 1)
-    }
     fn live_items(&self, _: Stream, _: u32) -> Result<Vec<(LogItem, LogLocation)>, Cause> {
         Ok(vec![(frame_item(1), self.0)])
     }

@@ -139,32 +139,6 @@ impl KeyRing {
         Ok(())
     }
 
-    /// Adds the keys and versions from another copy of this ring. If that copy adds any, its
-    /// current key is adopted too.
-    pub fn merge(&mut self, other: &KeyRing) {
-        let mut has_more = false;
-        for key in &other.keys {
-            let Some(known) = self.keys.iter_mut().find(|known| known.name == key.name) else {
-                self.keys.push(key.clone());
-                has_more = true;
-                continue;
-            };
-            for version in &key.versions {
-                if known
-                    .versions
-                    .iter()
-                    .all(|known| known.id() != version.id())
-                {
-                    known.versions.push(version.clone());
-                    has_more = true;
-                }
-            }
-        }
-        if has_more {
-            self.current.clone_from(&other.current);
-        }
-    }
-
     /// Returns this ring, extended to decrypt what `newer` encrypts. Its stored form, which backups
     /// copy, is that of `newer`.
     pub fn opening(&self, newer: &KeyRing) -> KeyRing {
@@ -177,11 +151,6 @@ impl KeyRing {
             stored: Some(newer.stored()),
             ..self.clone()
         }
-    }
-
-    /// The name of the current key.
-    pub fn current_name(&self) -> &str {
-        &self.current
     }
 
     /// All keys, in the file's order.
@@ -349,25 +318,6 @@ mod tests {
             assert!(between.master(key(fill).id()).is_some());
         }
         assert_eq!(*between.text(), *old.text());
-    }
-
-    /// Each node of a cluster has a copy of the ring, and keys may be added on any of them.
-    #[test]
-    fn merging_two_copies_loses_no_key_and_keeps_the_newest_in_use() {
-        let old = KeyRing::new("minikv", key(1)).unwrap();
-        let mut changed = old.clone();
-        changed.add("payroll", key(2)).unwrap();
-        changed.rotate("minikv", key(3)).unwrap();
-        let (mut behind, mut ahead) = (old.clone(), changed.clone());
-        behind.merge(&changed);
-        ahead.merge(&old);
-        assert_eq!((&behind, &ahead), (&changed, &changed));
-        // A store that had its own ring before it joined a cluster.
-        let mut own = KeyRing::new("minikv", key(9)).unwrap();
-        own.merge(&changed);
-        for fill in [1, 2, 3, 9] {
-            assert!(own.master(key(fill).id()).is_some());
-        }
     }
 
     #[test]

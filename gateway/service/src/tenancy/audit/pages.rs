@@ -25,7 +25,7 @@ use serde_json::Value;
 use super::Audit;
 use super::batch::{self, Name};
 use super::objects::{Backwards, page, read_batches};
-use super::search::{AuditRecords, RecordFilter, Search};
+use super::search::{RecordFilter, Search};
 use crate::store::{Bucket, GatewayStore, KvError};
 use crate::tenancy::metering;
 use crate::tenancy::tenant::find_tenant;
@@ -175,23 +175,6 @@ pub enum SearchError {
 }
 
 impl Audit {
-    /// `only`: restricts the results to what this tenant's administrators may see.
-    pub fn search<'a>(
-        &'a self,
-        search: &'a Search,
-        only: Option<TenantId>,
-    ) -> BoxFuture<'a, Result<AuditRecords, KvError>> {
-        Box::pin(async move {
-            let page = match self.search_page(search, only).await {
-                Ok(page) => page,
-                Err(SearchError::Kv(error)) => return Err(error),
-                Err(error) => return Err(KvError::Unavailable(error.to_string())),
-            };
-            serde_json::from_slice(&page.into_json())
-                .map_err(|cause| KvError::Damaged(format!("an audit record: {cause}")))
-        })
-    }
-
     /// Like `search`, in a tenth of the memory.
     pub fn search_page<'a>(
         &'a self,

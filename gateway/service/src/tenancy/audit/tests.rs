@@ -11,7 +11,7 @@ use super::objects::Backwards;
 use super::pages::{END, SearchError, SearchLimits};
 use super::search::{AuditRecords, Search};
 use super::*;
-use crate::store::{Conditions, Version, VersionSelector};
+use crate::store::{Conditions, TenantId, Version, VersionSelector};
 
 struct World {
     node: Arc<Node>,
@@ -371,5 +371,20 @@ fn only_a_backlog_is_collected_before_the_next_tick() {
             let waited = collected.await.unwrap();
             assert_eq!(waited >= Duration::from_millis(50), waits, "{waited:?}");
         });
+    }
+}
+
+impl Audit {
+    async fn verify(&self) -> Result<verify::Verified, KvError> {
+        Ok(self.verify_page(ListWindow::ALL).await?.0)
+    }
+
+    async fn search(
+        &self,
+        search: &Search,
+        only: Option<TenantId>,
+    ) -> Result<AuditRecords, SearchError> {
+        let page = self.search_page(search, only).await?;
+        Ok(serde_json::from_slice(&page.into_json()).unwrap())
     }
 }

@@ -116,10 +116,6 @@ async fn resume(
 }
 
 impl Audit {
-    pub fn verify(&self) -> BoxFuture<'_, Result<Verified, KvError>> {
-        Box::pin(async move { Ok(self.verify_page(ListWindow::ALL).await?.0) })
-    }
-
     /// Also returns where the next page starts.
     pub fn verify_page(
         &self,

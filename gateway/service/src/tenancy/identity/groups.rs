@@ -17,7 +17,7 @@ use super::change::{
     ChangeError, Delegation, Planned, StatusChange, UserRef, check_new_name, managed_user, tenant,
     without_duplicates,
 };
-use super::list::{ListQuery, Listed};
+use super::list::Listed;
 use super::permissions::StoredUser;
 use super::rights::Rights;
 use super::{Identities, indexes, rows};
@@ -199,14 +199,5 @@ impl Identities {
             put(&tenant, which, &group)
         })
         .await
-    }
-
-    /// Sorted by tenant and name.
-    pub async fn groups(
-        &self,
-        by: Rights<'_>,
-        of: Option<&str>,
-    ) -> Result<Vec<GroupLine>, ChangeError> {
-        Ok(self.group_page(ListQuery::whole(by, of)).await?.items)
     }
 }

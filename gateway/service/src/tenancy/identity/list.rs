@@ -151,17 +151,6 @@ pub struct ListQuery<'a> {
     pub window: ListWindow,
 }
 
-impl<'a> ListQuery<'a> {
-    pub(super) fn whole(by: Rights<'a>, tenant: Option<&'a str>) -> ListQuery<'a> {
-        ListQuery {
-            by,
-            tenant,
-            hint: &ListHint::All,
-            window: ListWindow::ALL,
-        }
-    }
-}
-
 /// Names of the tenants that the caller sees. Each is read once.
 pub(super) struct Names<'a> {
     view: &'a IdentityView<'a>,
@@ -207,40 +196,6 @@ impl Identities {
         look: impl Fn(&IdentityView<'_>) -> Listed<T>,
     ) -> Result<T, ChangeError> {
         self.kv.identities(look).await?
-    }
-
-    /// Sorted by ID.
-    pub async fn tenants(&self, by: Rights<'_>) -> Result<Vec<TenantLine>, ChangeError> {
-        let page = self.tenant_page(ListQuery::whole(by, None)).await?;
-        Ok(page.map(|tenant| tenant.line).items)
-    }
-
-    /// Sorted by tenant and name.
-    pub async fn users(
-        &self,
-        by: Rights<'_>,
-        of: Option<&str>,
-    ) -> Result<Vec<UserLine>, ChangeError> {
-        Ok(self.user_page(ListQuery::whole(by, of)).await?.items)
-    }
-
-    /// Sorted by access key. `user`: list only this user's keys.
-    pub async fn access_keys(
-        &self,
-        by: Rights<'_>,
-        of: Option<&str>,
-        user: Option<&str>,
-    ) -> Result<Vec<KeyLine>, ChangeError> {
-        Ok(self.key_page(ListQuery::whole(by, of), user).await?.items)
-    }
-
-    /// Built-in policies come first.
-    pub async fn policies(
-        &self,
-        by: Rights<'_>,
-        of: Option<&str>,
-    ) -> Result<Vec<PolicyLine>, ChangeError> {
-        Ok(self.policy_page(ListQuery::whole(by, of)).await?.items)
     }
 
     /// The text of a policy, as resolved for a user of this tenant.

@@ -499,11 +499,6 @@ pub fn all_encoded(view: &IdentityView<'_>) -> Result<BTreeMap<Bytes, Bytes>, En
     Ok(rows)
 }
 
-/// All access keys, except sign-in sessions.
-pub fn keys(view: &IdentityView<'_>) -> Result<Vec<(String, Key)>, EngineError> {
-    decode_named(view.all(b"k")?, "access key")
-}
-
 /// A page of `keys`.
 pub fn key_page(
     view: &IdentityView<'_>,

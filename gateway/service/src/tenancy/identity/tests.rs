@@ -14,8 +14,11 @@ use secrecy::ExposeSecret;
 use zeroize::Zeroizing;
 
 use super::access_keys::{CreatedKey, KeyChange, KeyScope, NewKey};
+use super::change::ChangeError;
 use super::change::{StatusChange, UserRef};
+use super::groups::GroupLine;
 use super::last_used::LastUsed;
+use super::list::{KeyLine, ListHint, ListQuery, PolicyLine, TenantLine, UserLine};
 use super::rights::Rights;
 use super::sessions::NewSession;
 use super::users::NewUser;
@@ -375,7 +378,7 @@ async fn requests_about_one_user_read_no_other_user() {
     assert_eq!(
         here.user_page(list::ListQuery {
             hint: &hint,
-            ..list::ListQuery::whole(by, of)
+            ..ListQuery::whole(by, of)
         })
         .await
         .unwrap()
@@ -399,7 +402,12 @@ async fn deleting_a_user_removes_the_rows_of_its_keys() {
         here.change_user(world.by(), ALICE, StatusChange::Delete)
             .await
             .unwrap();
-        assert!(kv.identities(rows::keys).await.unwrap().is_empty());
+        assert!(
+            kv.identities(|view| view.all(b"k"))
+                .await
+                .unwrap()
+                .is_empty()
+        );
         let again = NewUser {
             tenant: None,
             name: "alice",
@@ -429,7 +437,12 @@ async fn sweep_removes_the_keys_of_an_interrupted_deletion() {
         []
     );
     here.remove_orphans_if_due().await.unwrap();
-    assert!(kv.identities(rows::keys).await.unwrap().is_empty());
+    assert!(
+        kv.identities(|view| view.all(b"k"))
+            .await
+            .unwrap()
+            .is_empty()
+    );
     world.end().await;
 }
 
@@ -499,7 +512,7 @@ async fn pages_of_any_size_add_up_to_the_whole_list() {
         for of in [None, Some("two")] {
             let query = |window| list::ListQuery {
                 window,
-                ..list::ListQuery::whole(by, of)
+                ..ListQuery::whole(by, of)
             };
             let keys = joined(rows, bytes, async |at| {
                 let page = here.key_page(query(at), None).await.unwrap();
@@ -575,4 +588,52 @@ async fn page_fails_instead_of_scanning_without_end() {
     }
     assert_eq!(scanned, ListWindow::MAX_SCANNED_ROWS);
     world.end().await;
+}
+
+/// Whole lists, to compare pages with.
+impl Identities {
+    async fn tenants(&self, by: Rights<'_>) -> Result<Vec<TenantLine>, ChangeError> {
+        let page = self.tenant_page(ListQuery::whole(by, None)).await?;
+        Ok(page.map(|tenant| tenant.line).items)
+    }
+
+    async fn users(&self, by: Rights<'_>, of: Option<&str>) -> Result<Vec<UserLine>, ChangeError> {
+        Ok(self.user_page(ListQuery::whole(by, of)).await?.items)
+    }
+
+    async fn access_keys(
+        &self,
+        by: Rights<'_>,
+        of: Option<&str>,
+        user: Option<&str>,
+    ) -> Result<Vec<KeyLine>, ChangeError> {
+        Ok(self.key_page(ListQuery::whole(by, of), user).await?.items)
+    }
+
+    async fn policies(
+        &self,
+        by: Rights<'_>,
+        of: Option<&str>,
+    ) -> Result<Vec<PolicyLine>, ChangeError> {
+        Ok(self.policy_page(ListQuery::whole(by, of)).await?.items)
+    }
+
+    async fn groups(
+        &self,
+        by: Rights<'_>,
+        of: Option<&str>,
+    ) -> Result<Vec<GroupLine>, ChangeError> {
+        Ok(self.group_page(ListQuery::whole(by, of)).await?.items)
+    }
+}
+
+impl<'a> ListQuery<'a> {
+    fn whole(by: Rights<'a>, tenant: Option<&'a str>) -> ListQuery<'a> {
+        ListQuery {
+            by,
+            tenant,
+            hint: &ListHint::All,
+            window: ListWindow::ALL,
+        }
+    }
 }

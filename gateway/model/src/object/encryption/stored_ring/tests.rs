@@ -111,3 +111,22 @@ proptest! {
         }
     }
 }
+
+/// Each node of a cluster has a copy of the ring, and keys may be added on any of them.
+#[test]
+fn merging_two_copies_loses_no_key_and_keeps_the_newest_in_use() {
+    let old = KeyRing::new("minikv", key(1)).unwrap().stored();
+    let mut changed = old.clone();
+    changed.add("payroll", key(2)).unwrap();
+    changed.rotate("minikv", key(3)).unwrap();
+    let (mut behind, mut ahead) = (old.clone(), changed.clone());
+    behind.merge(&changed);
+    ahead.merge(&old);
+    assert_eq!((&behind, &ahead), (&changed, &changed));
+    // A store that had its own ring before it joined a cluster.
+    let mut own = KeyRing::new("minikv", key(9)).unwrap().stored();
+    own.merge(&changed);
+    for fill in [1, 2, 3, 9] {
+        assert!(own.has_key(key(fill).id()));
+    }
+}
