@@ -1,1 +1,1 @@
-../compat-tests/containers/run.sh
+../compat-tests/deployment/containers/run.sh
