@@ -15,6 +15,7 @@ fill() {
   s3load --bucket bench --op put --size 256KiB --concurrency 8 --count 1000 --prefix large/
 } >/dev/null
 
+side=before
 record() { echo "$2" >>"$dir/$side.$1"; } # NAME MILLISECONDS
 measure() { # NAME ARGUMENT...
   local TIMEFORMAT='%3U %3S' began spent
