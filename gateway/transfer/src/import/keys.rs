@@ -11,7 +11,7 @@ use super::listing::{BucketListing, Key, Version, VersionLookup};
 use super::plan::{self, ByDate, Dated, ImportPlan};
 use super::refresh::Refresh;
 use super::report::{Report, add};
-use super::transfer::{Copied, Current, Transfer, at_source, is_from_source, is_transient};
+use super::transfer::{Copied, Current, VersionCopier, at_source, is_from_source, is_transient};
 use super::{ImportArgs, headers};
 use minikv_client::exit::{Exit, Failure, FailureKind};
 use minikv_client::{CliClient, ClientCall};
@@ -29,7 +29,7 @@ struct Resume {
 
 /// Copies the keys of one bucket.
 pub(crate) struct OneBucket<'a> {
-    pub transfer: Transfer<'a>,
+    pub transfer: VersionCopier<'a>,
     pub source: BucketListing<'a>,
     pub here: BucketListing<'a>,
     pub evidence: ListingEvidence,
@@ -157,7 +157,7 @@ impl OneBucket<'_> {
 
     /// Whether both servers respond. If so, the problem is specific to this object.
     async fn do_both_answer(&self) -> bool {
-        let Transfer {
+        let VersionCopier {
             source,
             here,
             from,

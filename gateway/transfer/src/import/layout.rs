@@ -11,7 +11,7 @@ use http::Method;
 
 use super::headers;
 use super::parts::MAX_PARTS;
-use super::transfer::{ImportedVersion, Transfer, at_source, is_transient, length};
+use super::transfer::{ImportedVersion, VersionCopier, at_source, is_transient, length};
 use minikv_base::env::task::read_ahead;
 use minikv_client::exit::Failure;
 
@@ -55,7 +55,7 @@ impl Layout {
     }
 }
 
-impl Transfer<'_> {
+impl VersionCopier<'_> {
     /// Returns the sizes of the object's parts, or `None` if the source does not reveal them.
     pub(crate) async fn part_sizes(
         &self,

@@ -61,7 +61,7 @@ use report::{NotCopied, Report};
 use settings::Buckets;
 use source::{Servers, SourceArgs};
 use tokio::sync::{OnceCell, Semaphore, mpsc};
-use transfer::{Transfer, at_source, expect, is_transient};
+use transfer::{VersionCopier, at_source, expect, is_transient};
 
 use crate::objects::multipart::OpenUploads;
 use minikv_client::connection::{ConnectionArgs, Prefer, ServerConnection};
@@ -335,7 +335,7 @@ impl Import<'_> {
         }
         source.with_details = evidence.is_some();
         let keys = OneBucket {
-            transfer: Transfer {
+            transfer: VersionCopier {
                 source: self.source,
                 here: self.here,
                 from: buckets.from,

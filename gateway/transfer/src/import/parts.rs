@@ -23,7 +23,7 @@ use minikv_service::outbound::multipart::{RemoteUpload, SentPart};
 use super::headers;
 use super::transfer::{
     BAD_DIGEST, Copied, CopyAttempt, Current, EtagStrategy, ImportedVersion, SourceObjectInfo,
-    Transfer, at_source, conditions, etag_of, expect, is_transient, length,
+    VersionCopier, at_source, conditions, etag_of, expect, is_transient, length,
 };
 use minikv_client::ClientCall;
 use minikv_client::body::CallBody;
@@ -101,7 +101,7 @@ struct Upload<'a> {
     import_header: String,
 }
 
-impl Transfer<'_> {
+impl VersionCopier<'_> {
     pub(crate) async fn in_parts(
         &self,
         imported: ImportedVersion<'_>,

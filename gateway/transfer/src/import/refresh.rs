@@ -18,7 +18,7 @@ use super::details::ListingEvidence;
 use super::headers::TAG_COUNT;
 use super::listing::{BucketListing, Key, Version};
 use super::report::{Report, add};
-use super::transfer::{ImportedVersion, Transfer, at_source, is_transient};
+use super::transfer::{ImportedVersion, VersionCopier, at_source, is_transient};
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::{CliClient, ClientCall};
 
@@ -26,7 +26,7 @@ use minikv_client::{CliClient, ClientCall};
 const PARALLEL_VERSIONS: usize = 8;
 
 pub(crate) struct Refresh<'a> {
-    pub transfer: &'a Transfer<'a>,
+    pub transfer: &'a VersionCopier<'a>,
     pub source: &'a BucketListing<'a>,
     pub evidence: ListingEvidence,
     pub report: &'a Report,

@@ -108,7 +108,7 @@ pub struct ImportedVersion<'a> {
     pub version: &'a Version,
 }
 
-pub struct Transfer<'a> {
+pub struct VersionCopier<'a> {
     pub source: &'a CliClient,
     pub here: &'a CliClient,
     /// The bucket at the source.
@@ -123,7 +123,7 @@ pub struct Transfer<'a> {
     pub preserves: bool,
 }
 
-impl Transfer<'_> {
+impl VersionCopier<'_> {
     pub async fn copy(
         &self,
         key: &str,
