@@ -33,6 +33,9 @@ pub struct SiteRequest {
     /// tenants, or to `default` for a new site.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tenants: Vec<String>,
+    /// Do not ask the site to encrypt the replicas of encrypted objects.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_unencrypted: bool,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -77,6 +80,7 @@ pub async fn define(
         secret_key: SecretString::from(new.secret_key),
         ca: new.ca,
         tenants: new.tenants,
+        allows_unencrypted: new.allow_unencrypted,
     };
     let (existed, tenants) = by.outbound().define_site(&site, &new).await?;
     by.operations().replications().look();

@@ -16,6 +16,9 @@ import { LoadStatus, Properties, Tag, useLoad, useRepeat } from "./ui.js";
  * @property {string} [error]
  * @property {number} failed
  * @property {{ key: string, error: string }[]} failures
+ * @property {string[]} disabled_rules
+ * @property {number} skipped
+ * @property {{ count: number, key: string, text: string }[]} skip_reasons
  * @property {{ ended_ms: number, keys: number, sent: number, error?: string }} [resync]
  */
 
@@ -24,16 +27,18 @@ const COUNT_LIMIT = 10_000;
 const SHOWN_FAILURES = 20;
 
 /** @param {Destination} line */
-function describe({ bucket, site, destination, waiting, waiting_since: since, error, failed, failures, resync }) {
+function describe({ bucket, site, destination, waiting, waiting_since: since, error, failed, failures, resync, disabled_rules: disabled, skipped, skip_reasons: reasons }) {
   const problem = error ?? resync?.error;
-  const isBusy = waiting > 0 || resync?.ended_ms === 0;
-  const [text, kind] = problem ? ["Failing", "bad"] : failed > 0 ? ["Incomplete", "warning"] : isBusy ? ["Replicating", ""] : ["Up to date", "good"];
+  const shortfall = disabled.length > 0 ? "Rule disabled" : failed + skipped > 0 ? "Incomplete" : "";
+  const [text, kind] = problem ? ["Failing", "bad"] : shortfall ? [shortfall, "warning"] : waiting > 0 ? ["Replicating", ""] : ["Up to date", "good"];
   return [
     ["Buckets", `${bucket} → ${site}/${destination}`],
     ["Status", html`<${Tag} text=${text} kind=${kind} />`],
     ["Lag", waiting > 0 ? `${since ? `${elapsed(since)}, ` : ""}${waiting >= COUNT_LIMIT ? "at least " : ""}${counted(waiting, "change")} pending` : "None"],
     ["Error", problem],
     ["Rejected", failed > 0 && html`${counted(failed, "version")}${failures.slice(-SHOWN_FAILURES).map(({ key, error }, at) => html`<p key=${at} class="soft">${visible(`${key}: ${error}`)}</p>`)}`],
+    ["Skipped", skipped > 0 && reasons.map(({ count, key, text }) => html`<p key=${text}>${visible(`${counted(count, "version")}${key && `, including ${key}`}: ${text}`)}</p>`)],
+    ["Disabled rules", disabled.join(", ")],
     ["Last resync", resync && `${resync.ended_ms ? exactTime(resync.ended_ms) : "In progress"}: ${counted(resync.keys, "key")} checked, ${counted(resync.sent, "version")} sent`],
   ];
 }
@@ -57,7 +62,7 @@ export function ReplicationStatus({ bucket }) {
           html`<li key=${`${line.bucket} ${line.site} ${line.destination}`}>
             <${Properties} items=${describe(line)} />
             <button class="button" aria-label=${`Resync ${line.bucket}`} onClick=${() => setResyncs(line.bucket)}>Resync</button>
-            ${line.failed > 0 && html`<button class="button" aria-label=${`Dismiss failures of ${line.bucket}`} onClick=${() => setDismisses(line.bucket)}>Dismiss</button>`}
+            ${line.failed + line.skipped > 0 && html`<button class="button" aria-label=${`Dismiss failures of ${line.bucket}`} onClick=${() => setDismisses(line.bucket)}>Dismiss</button>`}
           </li>`,
       )}
     </ul>
@@ -67,7 +72,7 @@ export function ReplicationStatus({ bucket }) {
     <//>`}
     ${dismisses &&
     html`<${Confirm} title=${`Dismiss the failures of "${dismisses}"?`} action="Dismiss" close=${() => setDismisses("")} work=${dismiss}>
-      <p>The rejected versions are no longer reported, although the bucket's destinations still lack them.</p>
+      <p>The rejected and skipped versions are no longer reported, although the bucket's destinations still lack them.</p>
     <//>`}
   </section>`;
 }

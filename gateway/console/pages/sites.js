@@ -29,11 +29,12 @@ const SITES = {
       </div>
       <${TextField} label="Region" name="region" value=${site?.region ?? "us-east-1"} required />
       <${TextArea} label="CA certificate (optional)" name="ca" hint="In PEM format. If blank, the system's CAs are trusted." />
+      <div class="field"><${Checkbox} name="plain" label="Allow unencrypted replicas" hint="For a site that cannot encrypt objects." checked=${site?.allow_unencrypted} /></div>
       ${site && usesTls(site.endpoint) && html`<div class="field"><${Checkbox} name="system" label="Trust the system's CAs" hint="Removes a stored CA certificate." /></div>`}`,
-  read: ({ endpoint, access_key, secret_key, region, ca, system }, site) => {
+  read: ({ endpoint, access_key, secret_key, region, ca, system, plain }, site) => {
     // The server does not report whether a site has a CA certificate.
     if (site && usesTls(site.endpoint) && usesTls(endpoint) && !ca.trim() && !system) throw new Error(`Enter the CA certificate again, or select "Trust the system's CAs".`);
-    return { endpoint, access_key, secret_key, region, ca: ca.trim() || undefined };
+    return { endpoint, access_key, secret_key, region, ca: ca.trim() || undefined, allow_unencrypted: plain ? true : undefined };
   },
 };
 

@@ -27,6 +27,7 @@ const REPLICATION = {
       ExistingObjectReplication: STATUS,
       Destination: { fields: stringFields("Bucket", "StorageClass") },
       DeleteMarkerReplication: STATUS,
+      DeleteReplication: STATUS,
     }),
   },
 };
@@ -36,12 +37,14 @@ function flatten(rule) {
   // Either arn:minikv:replication::SITE:BUCKET or arn:aws:s3:::SITE/BUCKET.
   const [site, destination] = rule.Destination?.Bucket.split(/[:/]/).slice(-2) ?? [];
   const { Prefix: prefix, Tags: tags = [] } = rule.Filter?.And ?? rule.Filter ?? {};
-  return { site, destination, prefix, tags, existing: rule.ExistingObjectReplication?.Status === "Enabled", markers: rule.DeleteMarkerReplication?.Status === "Enabled" };
+  // A new rule has the defaults of `minikv replication add`.
+  const [existing, markers] = [rule.ExistingObjectReplication, rule.DeleteMarkerReplication].map((part) => !rule.Destination || part?.Status === "Enabled");
+  return { site, destination, prefix, tags, existing, markers, deletes: rule.DeleteReplication?.Status === "Enabled" };
 }
 
 /** @param {any} rule */
 function describe(rule) {
-  const { site, destination, prefix, tags, existing, markers } = flatten(rule);
+  const { site, destination, prefix, tags, existing, markers, deletes } = flatten(rule);
   const filters = [prefix && `Prefix ${prefix}`, ...tags.map((/** @type {any} */ { Key, Value }) => `Tag ${Key}=${Value}`)];
   return [
     ["Rule name", rule.ID],
@@ -49,7 +52,7 @@ function describe(rule) {
     ["Destination", `${site}/${destination}`],
     ["Storage class", rule.Destination.StorageClass],
     ["Scope", filters.filter(Boolean).join(", ") || "Whole bucket"],
-    ["Replicates", ["New versions", existing && "existing objects", markers && "delete markers"].filter(Boolean).join(", ")],
+    ["Replicates", ["New versions", existing && "existing objects", markers && "delete markers", deletes && "permanent deletions"].filter(Boolean).join(", ")],
   ];
 }
 
@@ -68,6 +71,7 @@ function read(fields, all, stored) {
     ExistingObjectReplication: status("existing"),
     Destination: { Bucket: isSame ? stored.Destination.Bucket : `arn:minikv:replication::${fields.site}:${fields.destination}`, StorageClass: fields.storage || undefined },
     DeleteMarkerReplication: status("markers"),
+    DeleteReplication: fields.deletes ? status("deletes") : undefined,
   };
 }
 
@@ -78,7 +82,7 @@ export function ReplicationCard({ bucket, may, session }) {
   const rules = loaded.data?.Rules ?? [];
   const save = (/** @type {object[]} */ Rules) => loaded.save(Rules.length > 0 ? { Role: "", ...loaded.data, Rules } : null);
   const form = (/** @type {any} */ rule) => {
-    const { site, destination = withoutTenant(bucket), prefix, tags, existing, markers } = flatten(rule);
+    const { site, destination = withoutTenant(bucket), prefix, tags, existing, markers, deletes } = flatten(rule);
     const priority = rule.Priority ?? Math.max(0, ...rules.map(({ Priority }) => Priority)) + 1;
     return html`<div class="columns">
         <${RemoteField} kind="sites" label="Site" name="site" value=${site} session=${session} />
@@ -90,7 +94,8 @@ export function ReplicationCard({ bucket, may, session }) {
       </div>
       <${PairsField} label="Only objects with these tags" add="Add tag" pairs=${tags} />
       <${Checkbox} label="Replicate existing objects" name="existing" checked=${existing} />
-      <${Checkbox} label="Replicate delete markers" name="markers" checked=${markers} />
+      <${Checkbox} label="Replicate delete markers" name="markers" hint="Not possible with a tag filter." checked=${markers} />
+      <${Checkbox} label="Replicate permanent deletions" name="deletes" hint="Removing a version here also removes it at the site." checked=${deletes} />
       <${Checkbox} label="Enable this rule" name="enabled" checked=${rule.Status !== "Disabled"} />`;
   };
   return html`<${RulesCard}

@@ -3,6 +3,7 @@
 use http::HeaderMap;
 use minikv_model::auth::condition_values::LOCATION;
 use minikv_model::object::import::{self};
+use minikv_service::kv::headers::DETAILS;
 use minikv_service::ops::{self, OpContext};
 use minikv_service::store::Versioning;
 use s3s::S3Response;
@@ -92,11 +93,17 @@ pub async fn head_bucket(
     input: HeadBucketInput,
 ) -> Reply<HeadBucketOutput> {
     let bucket = headers::bucket(call, input.bucket);
-    ops::head_bucket(ctx, &call.caller, call.action()?, &bucket).await?;
-    Ok(S3Response::new(HeadBucketOutput {
+    let found = ops::head_bucket(ctx, &call.caller, call.action()?, &bucket).await?;
+    let mut out = HeaderMap::new();
+    if call.header(DETAILS).is_some() {
+        let imported = ops::settings_of(&found)?.imported;
+        header(&mut out, import::SETTINGS_HEADER, &imported);
+    }
+    let output = HeadBucketOutput {
         bucket_region: Some(ctx.region().to_owned()),
         ..Default::default()
-    }))
+    };
+    Ok(S3Response::with_headers(output, out))
 }
 
 pub async fn delete_bucket(

@@ -1,18 +1,24 @@
 //! Requests of `minikv import`, and preserved version IDs in responses.
 //!
-//! Always true: only the root key itself can choose a version's ID, time or ETag.
+//! Always true: only the root key itself can choose a version's ID, time or ETag. Other keys can
+//! only give a delete marker an ID that starts with `import-` (`object::import_source`).
 //!
 //! Elsewhere: the header's format (`object::import`).
+
+use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
 use minikv_base::types::preserved::Preserved;
 use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::object::dates;
-use minikv_model::object::import::{HEADER, ImportRequest, LOCK_ELEMENT, TAGS_HEADER};
+use minikv_model::object::import::{HEADER, ImportRequest, LOCK_ELEMENT, TAGS_HEADER, TTL_ELEMENT};
 use minikv_model::object::lock::{hold_name, mode_name};
 use minikv_model::object::record::header_text;
-use minikv_service::ops::ImportFacts;
+use minikv_service::kv::headers::{DETAILS, REVISION, TTL};
+use minikv_service::ops::{self, ImportFacts, ListedDetails, OpContext, RenewObject};
 use minikv_service::outbound::copy::{LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL};
+use minikv_service::store::{Conditions, Revision};
+use minikv_service::tenancy::bucket::BucketRef;
 
 use super::call::S3Call;
 use super::error::WireError;
@@ -67,6 +73,28 @@ pub fn admit(call: &S3Call, operation: &str) -> Result<(), WireError> {
     }
 }
 
+/// Gives a revision of a key the time to live in the headers, or none.
+pub(crate) async fn renew(
+    ctx: &OpContext,
+    call: &S3Call,
+    bucket: BucketRef,
+    key: String,
+) -> Result<(), WireError> {
+    let revision = call.header(REVISION).and_then(Revision::parse);
+    let ttl = call.header(TTL).map(str::parse).transpose();
+    let request = RenewObject {
+        bucket,
+        key,
+        conditions: Conditions {
+            if_match_revision: Some(revision.ok_or_else(|| invalid("it needs a revision"))?),
+            ..Conditions::default()
+        },
+        ttl: ttl.map_err(invalid)?.map(Duration::from_millis),
+    };
+    ops::renew_object(ctx, &call.caller, request).await?;
+    Ok(())
+}
+
 /// What the call's new version keeps from another store.
 pub fn preserved(call: &S3Call) -> Option<&Preserved> {
     call.import()?.preserved()
@@ -97,15 +125,24 @@ pub(crate) fn complete_headers(call: &S3Call, imported: Option<&ImportFacts>, ou
     }
 }
 
-/// Adds a version's lock to a listing. Other keys than root's need a permission for each version.
-pub(crate) fn list_lock(call: &S3Call, imported: &ImportFacts, document: &mut Document) {
+/// Adds the time to live and the lock of a listed version, if the caller is an import.
+pub(crate) fn list_details(call: &S3Call, listed: Option<&ListedDetails>, document: &mut Document) {
+    let is_import = || call.import().is_some() || call.header(DETAILS).is_some();
+    let Some(listed) = listed.filter(|_| is_import()) else {
+        return;
+    };
+    if listed.record.is_some() && listed.tags.is_some() {
+        let ttl = listed.ttl.unwrap_or_default();
+        document.number(TTL_ELEMENT, ttl.as_millis() as u64);
+    }
+    // Other keys need a permission for each version.
     if is_root_key(call) {
         document.inside(LOCK_ELEMENT, |inner| {
-            if let Some(retention) = imported.lock.retention {
+            if let Some(retention) = listed.lock.retention {
                 inner.element(LOCK_MODE.as_str(), mode_name(retention.mode));
                 inner.timestamp(LOCK_UNTIL.as_str(), retention.until_ms);
             }
-            inner.maybe(LEGAL_HOLD.as_str(), imported.lock.hold.map(hold_name));
+            inner.maybe(LEGAL_HOLD.as_str(), listed.lock.hold.map(hold_name));
         });
     }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use minikv_model::auth::canonical;
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 use minikv_model::object::import::{TAGS_ELEMENT, TIME_ELEMENT};
+use minikv_model::object::import_source;
 use minikv_model::object::listing::Naming;
 use minikv_model::object::metadata::DEFAULT_TYPE;
 use minikv_service::ops::ImportFacts;
@@ -23,6 +24,7 @@ use s3s::dto::*;
 use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
+use super::import::list_details;
 use super::objects::Reply;
 use super::xml::Document;
 
@@ -93,13 +95,17 @@ impl<'a> Owners<'a> {
 }
 
 fn contents(
+    call: &S3Call,
     document: &mut Document,
     page: &ObjectsReply,
     naming: Naming,
     mut owners: Option<Owners<'_>>,
 ) {
     for line in &page.objects {
-        document.inside("Contents", |inner| object(inner, line, naming, &mut owners));
+        document.inside("Contents", |inner| {
+            object(inner, line, naming, &mut owners);
+            list_details(call, line.details.as_deref(), inner);
+        });
     }
     prefixes(document, page.prefixes.iter().map(name), naming);
 }
@@ -215,7 +221,7 @@ pub async fn list_objects_v2(
     document.maybe("EncodingType", encoding.map(EncodingType::as_str));
     document.flag("IsTruncated", page.truncated);
     let owners = with_owner.then(|| Owners::new(ctx, &page.owner));
-    contents(&mut document, &page, naming, owners);
+    contents(call, &mut document, &page, naming, owners);
     call.answer_with(document);
     Ok(S3Response::new(ListObjectsV2Output::default()))
 }
@@ -265,7 +271,7 @@ pub async fn list_objects(
     document.maybe("EncodingType", encoding.map(EncodingType::as_str));
     document.flag("IsTruncated", page.truncated);
     let owners = Owners::new(ctx, &page.owner);
-    contents(&mut document, &page, naming, Some(owners));
+    contents(call, &mut document, &page, naming, Some(owners));
     call.answer_with(document);
     Ok(S3Response::new(ListObjectsOutput::default()))
 }
@@ -326,11 +332,13 @@ pub async fn list_object_versions(
         };
         document.inside(name, |inner| {
             version(inner, line, imported, naming, &mut owners);
+            if !line.is_marker {
+                list_details(call, line.details.as_deref(), inner);
+            }
             if let Some(imported) = imported.filter(|_| is_import) {
                 inner.flag(TAGS_ELEMENT, imported.has_imported_tags);
-                if line.details.is_some() {
-                    super::import::list_lock(call, imported, inner);
-                }
+                let source = imported.source.as_ref().map(ToString::to_string);
+                inner.maybe(import_source::ELEMENT, source);
                 if let Some(preserved) = &imported.preserved {
                     inner.timestamp(TIME_ELEMENT, preserved.modified_ms);
                 }

@@ -1,5 +1,6 @@
 //! Translates the XML of replication rules (V2: those with a Filter).
 
+use bytes::Bytes;
 use http::{HeaderMap, HeaderName, StatusCode};
 use minikv_model::object::etag::hex;
 use minikv_model::object::labels::Labels;
@@ -12,10 +13,17 @@ use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::objects::{Reply, header};
-use super::request_xml::malformed;
+use super::request_xml::{self, malformed};
 use super::xml::Document;
 
 const ENABLED: &str = "Enabled";
+/// MinIO's extension.
+const DELETES: &str = "DeleteReplication";
+
+/// The document to pass to s3s, which does not support `DeleteReplication`.
+pub(crate) fn for_s3s(xml: &[u8]) -> Bytes {
+    request_xml::without(xml, DELETES)
+}
 
 pub async fn get_bucket_replication(
     ctx: &OpContext,
@@ -60,13 +68,10 @@ pub async fn put_bucket_replication(
     input: PutBucketReplicationInput,
 ) -> Reply<PutBucketReplicationOutput> {
     let asked = input.replication_configuration;
+    let rules = asked.rules.into_iter().zip(delete_flags(&call.document)?);
     let replication = Replication {
         role: asked.role,
-        rules: asked
-            .rules
-            .into_iter()
-            .map(read)
-            .collect::<Result<_, _>>()?,
+        rules: rules.map(read).collect::<Result<_, _>>()?,
     };
     let bucket = headers::bucket(call, input.bucket);
     ops::put_bucket_replication(ctx, &call.caller, &bucket, replication).await?;
@@ -77,7 +82,38 @@ fn missing(what: &str) -> WireError {
     WireError::invalid(format!("{what} must be specified for a rule with a Filter"))
 }
 
-fn read(asked: ReplicationRule) -> Result<BucketReplicationRule, WireError> {
+fn is_enabled(element: &str, status: &str) -> Result<bool, WireError> {
+    match status {
+        ENABLED => Ok(true),
+        "Disabled" => Ok(false),
+        _ => Err(malformed(&format!(
+            "the <Status> of <{element}> must be Enabled or Disabled"
+        ))),
+    }
+}
+
+/// Whether each rule has `DeleteReplication`.
+fn delete_flags(xml: &[u8]) -> Result<Vec<bool>, WireError> {
+    request_xml::read(xml, |document| {
+        let (mut flags, mut found) = (Vec::new(), 0);
+        for rule in document.all("Rule") {
+            let element = rule.all(DELETES).next();
+            found += usize::from(element.is_some());
+            flags.push(match element.map(|element| &element.children[..]) {
+                None => false,
+                Some([only]) if only.name == "Status" => is_enabled(DELETES, &only.value)?,
+                Some(_) => return Err(malformed("<DeleteReplication> must have one <Status>")),
+            });
+        }
+        // s3s never sees this element, so it cannot reject a misplaced one.
+        if found != document.count_descendants(DELETES) {
+            return Err(malformed("each <Rule> can have one <DeleteReplication>"));
+        }
+        Ok(flags)
+    })
+}
+
+fn read((asked, has_deletes): (ReplicationRule, bool)) -> Result<BucketReplicationRule, WireError> {
     refuse_unsupported(&asked)?;
     let Some(filter) = asked.filter else {
         return Err(WireError::unsupported(
@@ -85,11 +121,17 @@ fn read(asked: ReplicationRule) -> Result<BucketReplicationRule, WireError> {
         ));
     };
     let pair = |tag: Tag| Some((tag.key?, tag.value?));
-    let (prefix, tags) = match filter.and {
-        Some(and) => (and.prefix, and.tags.unwrap_or_default()),
-        None => (filter.prefix, filter.tag.into_iter().collect()),
-    };
-    let tags: Option<Vec<_>> = tags.into_iter().map(pair).collect();
+    // Some clients send every element of a filter, and leave the unused ones empty.
+    let and = filter.and.unwrap_or_default();
+    let prefixes = [asked.prefix, filter.prefix, and.prefix];
+    let mut prefixes = Vec::from_iter(prefixes.into_iter().flatten());
+    prefixes.sort();
+    let prefix = prefixes.pop();
+    if (prefixes.iter()).any(|other| !other.is_empty() && Some(other) != prefix.as_ref()) {
+        return Err(malformed("a <Rule> can have only one <Prefix>"));
+    }
+    let tags = filter.tag.into_iter().chain(and.tags.unwrap_or_default());
+    let tags: Option<Vec<_>> = tags.map(pair).collect();
     let markers = asked.delete_marker_replication;
     let markers = markers.ok_or_else(|| missing("DeleteMarkerReplication"))?;
     let storage_class = asked.destination.storage_class;
@@ -105,15 +147,17 @@ fn read(asked: ReplicationRule) -> Result<BucketReplicationRule, WireError> {
             _ => hex(&ops::random_key()[..16]),
         },
         priority: asked.priority.ok_or_else(|| missing("Priority"))?,
-        is_enabled: asked.status.as_str() == ENABLED,
+        is_enabled: is_enabled("Rule", asked.status.as_str())?,
         prefix,
         tags: tags.ok_or_else(WireError::malformed_xml)?,
-        has_markers: markers
-            .status
-            .is_some_and(|status| status.as_str() == ENABLED),
+        has_markers: markers.status.map_or(Ok(false), |status| {
+            is_enabled("DeleteMarkerReplication", status.as_str())
+        })?,
+        has_deletes,
         has_existing: asked
             .existing_object_replication
-            .map(|existing| existing.status.as_str() == ENABLED),
+            .map(|existing| is_enabled("ExistingObjectReplication", existing.status.as_str()))
+            .transpose()?,
         arn: asked.destination.bucket,
         storage_class,
         ..BucketReplicationRule::default()
@@ -135,7 +179,7 @@ fn refuse_unsupported(asked: &ReplicationRule) -> Result<(), WireError> {
         ),
         (
             to.encryption_configuration.is_some(),
-            "EncryptionConfiguration in replication rules: the destination bucket's default encryption applies",
+            "EncryptionConfiguration in replication rules: set a default encryption on the destination bucket",
         ),
         (
             metrics.is_some_and(|metrics| metrics.status.as_str() == ENABLED),
@@ -187,6 +231,9 @@ fn show(document: &mut Document, rule: &BucketReplicationRule) {
     document.inside("DeleteMarkerReplication", |markers| {
         markers.element("Status", word(rule.has_markers));
     });
+    if rule.has_deletes {
+        document.inside(DELETES, |deletes| deletes.element("Status", ENABLED));
+    }
 }
 
 fn show_filter(document: &mut Document, rule: &BucketReplicationRule) {

@@ -150,6 +150,11 @@ pub async fn restore_object(
     call: &S3Call,
     input: RestoreObjectInput,
 ) -> Reply<RestoreObjectOutput> {
+    if call.import().is_some() {
+        let bucket = headers::bucket(call, input.bucket);
+        super::import::renew(ctx, call, bucket, input.key).await?;
+        return Ok(S3Response::new(RestoreObjectOutput::default()));
+    }
     let object = headers::version(call, input.bucket, input.key, input.version_id);
     ops::check_restore(ctx, &call.caller, object).await?;
     let message = "Restore is not allowed for the object's current storage class";

@@ -49,7 +49,7 @@ impl IntoResponse for SiteError {
     fn into_response(self) -> Response {
         match self {
             SiteError::Change(error) => error.into_response(),
-            SiteError::Store(_) => not_accepted(&self),
+            SiteError::Store(_) | SiteError::NotS3 => not_accepted(&self),
         }
     }
 }

@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use http::Method;
-
 use crate::import::world::{Store, answers};
 use crate::process::text;
 
@@ -36,16 +34,14 @@ async fn second_import_copies_only_changes() {
     assert_eq!(counts(&[]), [(0, 3), (0, 3)]);
     for bucket in ["plain", "kept"] {
         source.put(&format!("{bucket}/b"), &[], "B").await;
-        source
-            .send(Method::DELETE, &format!("{bucket}/c"), &[], "")
-            .await;
+        source.delete(&format!("{bucket}/c")).await;
         source.put(&format!("{bucket}/d"), &[], "d").await;
     }
-    assert_eq!(counts(&["--dry-run"]), [(2, 1), (3, 3)]);
-    assert_eq!(counts(&[]), [(2, 1), (3, 3)]);
+    assert_eq!(counts(&["--dry-run", "--delete"]), [(2, 1), (3, 3)]);
+    assert_eq!(counts(&["--delete"]), [(2, 1), (3, 3)]);
     assert_eq!(counts(&[]), [(0, 3), (0, 6)]);
     assert_eq!(here.get("plain/b").await.1, "B");
-    assert_eq!(here.get("plain/c").await.1, "c", "nothing is deleted");
+    assert!(here.head("plain/c").await.is_none());
     assert_eq!(here.versions("kept").await, source.versions("kept").await);
 }
 

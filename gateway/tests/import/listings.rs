@@ -40,11 +40,11 @@ async fn keys_that_the_version_listing_omits_are_copied_or_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn import_that_cannot_check_its_listing_copies_everything_and_says_so() {
+async fn import_that_cannot_check_its_listing_copies_everything_and_fails() {
     let (source, here) = stores().await;
-    for (into, fault, code) in [
-        ("denied", fail(403, "AccessDenied"), 0),
-        ("broken", fail(500, "InternalError"), 1),
+    for (into, fault) in [
+        ("denied", fail(403, "AccessDenied")),
+        ("broken", fail(500, "InternalError")),
     ] {
         let relay = Relay::start(&source.server.s3, move |head| {
             if head.contains("list-type=2") {
@@ -59,7 +59,7 @@ async fn import_that_cannot_check_its_listing_copies_everything_and_says_so() {
             .output()
             .unwrap();
         let errors = text(&done.stderr);
-        assert_eq!(done.status.code(), Some(code), "{errors}");
+        assert_eq!(done.status.code(), Some(1), "{errors}");
         assert!(errors.contains("check that none is missing"), "{errors}");
         assert_eq!(here.versions(into).await, source.versions("box").await);
     }

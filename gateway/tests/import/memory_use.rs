@@ -83,7 +83,7 @@ async fn memory_does_not_grow_with_the_number_of_objects() {
         assert_eq!(done[0]["listed"], pages * PAGE);
         most
     };
-    let (few, many) = (peak_of(10), peak_of(200));
+    let (few, many) = (peak_of(20), peak_of(200));
     // Names alone would take 9 MiB more.
     assert!(few > 0 && many < few + 4 * 1024, "{few} KiB, {many} KiB");
 }

@@ -57,8 +57,8 @@ async fn deletions_at_the_source_hide_no_key_and_omissions_cause_warnings() {
         } else if has("max-keys=1") {
             let xml = "<ListBucketResult><Contents><Owner><DisplayName>minio</DisplayName></Owner></Contents></ListBucketResult>";
             Action::Respond(xml.into())
-        } else if has("publicAccessBlock=") {
-            Action::Respond("<Block><BlockPublicAcls>true</BlockPublicAcls></Block>".into())
+        } else if has("requestPayment=") {
+            Action::Respond("<Payment><Payer>Requester</Payer></Payment>".into())
         } else {
             fail(404, "NotFound")
         }
@@ -75,7 +75,7 @@ async fn deletions_at_the_source_hide_no_key_and_omissions_cause_warnings() {
         "x-minio-meta",
         "destination: lifecycle rules",
         "latest version of c",
-        "public access block",
+        "Requester Pays",
     ] {
         assert_eq!(
             warnings.matches(expected).count(),

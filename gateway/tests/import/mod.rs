@@ -2,6 +2,7 @@
 
 mod attributes;
 mod changes;
+mod deletions;
 mod errors;
 mod fidelity;
 mod listings;
@@ -10,5 +11,8 @@ mod minio;
 mod network;
 mod preserve;
 pub mod relay;
+mod requests;
+mod settings;
+mod space;
 mod unusual_sources;
 pub mod world;

@@ -202,7 +202,7 @@ async fn version_that_the_destination_cannot_take_yet_is_copied_by_the_next_run(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn gap_in_the_history_causes_a_warning() {
+async fn gap_in_the_history_is_a_conflict() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.versioned_bucket("box").await;
     let old = format!("id={ID}&time=1600000000000");
@@ -211,8 +211,8 @@ async fn gap_in_the_history_causes_a_warning() {
     here.import(&source, &ARGS);
     here.send(Method::DELETE, &format!("box/a?versionId={ID}"), &[], "")
         .await;
-    let warnings = here.import(&source, &ARGS)[0]["warnings"].to_string();
-    assert!(warnings.contains("lacks older versions"), "{warnings}");
+    let errors = here.import_fails(&source, &ARGS, 5);
+    assert!(errors.contains("lacks 1 version"), "{errors}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -260,6 +260,10 @@ async fn import_with_rejected_version(response: Action, flags: &[&str]) -> (Stri
         .unwrap();
     let error = text(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{error}");
+    let rerun = here
+        .import_command(&relay.url(), source.keys(), &ARGS)
+        .output();
+    assert!(!rerun.unwrap().status.success());
     assert!(
         relay
             .heads()

@@ -11,7 +11,7 @@ use minikv_config::Environment;
 use minikv_service::outbound::xml::Element;
 use serde_json::Value;
 
-use crate::process::{Server, minikv, text};
+use crate::process::{Server, http_whole, minikv, text};
 
 pub struct Store {
     pub dir: tempfile::TempDir,
@@ -141,6 +141,24 @@ impl Store {
     pub fn try_import(&self, source: &Store, args: &[&str]) -> Output {
         let mut command = self.import_command(&source.url(), source.keys(), args);
         command.output().unwrap()
+    }
+
+    /// Runs an import that must end with this exit code, and returns its error output.
+    pub fn import_fails(&self, source: &Store, args: &[&str], code: i32) -> String {
+        let done = self.try_import(source, args);
+        let errors = text(&done.stderr);
+        assert_eq!(done.status.code(), Some(code), "{errors}");
+        errors
+    }
+
+    pub async fn delete(&self, path: &str) {
+        self.send(Method::DELETE, path, &[], "").await;
+    }
+
+    /// The status of a GET without credentials.
+    pub fn anonymous(&self, path: &str) -> u16 {
+        let response = http_whole(&self.server.s3, "GET", path, &[], b"");
+        response.split(' ').nth(1).unwrap().parse().unwrap()
     }
 
     /// Runs an import that must succeed, and returns the result for each bucket.

@@ -5,9 +5,12 @@ use crate::import::relay;
 use crate::process;
 use crate::process::signed;
 
+mod completeness;
+mod deletions;
 mod existing;
 mod failures;
 mod manual;
+mod protection;
 mod restored;
 mod rules;
 mod setup;
@@ -48,6 +51,28 @@ impl Pair {
                 )),
             }
         })
+    }
+
+    /// Waits until nothing is waiting, and returns the status.
+    fn settled(&self) -> Value {
+        until("nothing is waiting", || {
+            let status = self.status();
+            if status["waiting"] == 0 {
+                Ok(status)
+            } else {
+                Err(status.to_string())
+            }
+        })
+    }
+
+    /// Like `settled`, but returns only why versions were skipped.
+    fn skipped(&self) -> Vec<String> {
+        let status = self.settled();
+        assert_eq!(status["failed"], 0, "{status}");
+        let reasons = status["skip_reasons"].as_array().unwrap().iter();
+        reasons
+            .map(|it| format!("{} {}", it["count"], it["reason"].as_str().unwrap()))
+            .collect()
     }
 
     /// The only line of `minikv replication status`.

@@ -151,6 +151,18 @@ fn unsupported_rules_are_rejected_with_the_reason() {
             ),
             "Metrics",
         ),
+        (
+            fine.replacen("Enabled", "enabled", 1),
+            "must be Enabled or Disabled",
+        ),
+        (
+            with(MARKERS, &MARKERS.replace("Enabled", "on")),
+            "must be Enabled or Disabled",
+        ),
+        (
+            with("<Filter>", "<Prefix>a</Prefix><Filter><Prefix>b</Prefix>"),
+            "only one",
+        ),
         ("<X/>".to_owned(), "MalformedXML"),
     ] {
         let (status, said) = here.s3("PUT", "/photos?replication", &rules);
@@ -165,6 +177,18 @@ fn unsupported_rules_are_rejected_with_the_reason() {
         status == 400 && said.contains("Versioning must be 'Enabled'"),
         "{said}"
     );
+
+    for filter in [
+        "<Prefix>in/</Prefix><Filter></Filter>",
+        "<Filter><Prefix>in/</Prefix><And><Prefix/></And></Filter>",
+    ] {
+        here.put("/photos?replication", &with("<Filter></Filter>", filter));
+        assert!(
+            here.s3("GET", "/photos?replication", "")
+                .1
+                .contains("<Prefix>in/<")
+        );
+    }
 
     // Tools that only know AWS ARNs can also name a site.
     here.put(

@@ -138,3 +138,31 @@ fn site_is_reached_through_the_proxy() {
         proxy.heads()
     );
 }
+
+#[test]
+fn site_test_rejects_a_web_page() {
+    let side = Side::start();
+    let console = Relay::start(&side.address, |_| Action::Respond("<html></html>".into()));
+    side.define("away", &console.url(), &side, &[]);
+    assert!(side.fails(&["site", "test", "away"]).1.contains("console"));
+}
+
+#[test]
+fn destination_is_created_in_the_region_that_the_site_reports() {
+    let (here, there) = (Side::start(), Side::start());
+    let relay = Relay::start(&there.address, |head| {
+        if !head.contains("/eu-central-1/") {
+            let region = "x-amz-bucket-region: eu-central-1\r\n".to_owned();
+            Action::Fail(400, "AuthorizationHeaderMalformed", region)
+        } else if head.starts_with("GET") {
+            fail(404, "NoSuchBucket")
+        } else if head.contains("content-length: 0") {
+            fail(400, "IllegalLocationConstraintException")
+        } else {
+            fail(400, "HasLocation")
+        }
+    });
+    here.define("away", &relay.url(), &there, &[]);
+    let (_, error) = here.fails(&["replication", "add", "photos", "--to", "away"]);
+    assert!(error.contains("HasLocation"), "{error}");
+}

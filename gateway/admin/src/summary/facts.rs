@@ -51,7 +51,7 @@ pub(super) struct StoreFacts {
     pub standbys: Option<Vec<StandbyLag>>,
     pub targets: Vec<(String, DeliveryStatus, Option<DroppedEvents>)>,
     /// The site, status and number of rejected versions of each replication link.
-    pub links: Vec<(String, DeliveryStatus, u64)>,
+    pub links: Vec<(String, DeliveryStatus, bool)>,
     /// What could not be read, and why.
     pub unread: Vec<String>,
 }

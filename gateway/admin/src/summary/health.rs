@@ -476,7 +476,7 @@ impl ProblemList<'_> {
         let mut of_sites = BTreeSet::new();
         for (site, status, rejected) in &facts.links {
             of_sites.extend(delay(status).map(|what| (site, what)));
-            of_sites.extend((*rejected > 0).then_some((site, "is missing rejected versions")));
+            of_sites.extend(rejected.then_some((site, "has rejected or skipped versions")));
         }
         for (site, what) in of_sites {
             self.add(

@@ -34,7 +34,7 @@ enum ReplicationCommand {
         after_help = "Examples:\n  minikv replication remove photos --to away\n\nChanges that are still waiting are not sent."
     )]
     Remove(RuleArgs),
-    /// Show replication destinations, the backlog and its age, and failures with their causes
+    /// Show replication destinations, the backlog and its age, and what was rejected or skipped
     #[command(
         after_help = "Examples:\n  minikv replication status\n  minikv replication status --json | jq .failures"
     )]
@@ -52,7 +52,7 @@ enum ReplicationCommand {
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
-    /// Stop reporting versions that a bucket's destinations rejected, without sending them
+    /// Stop reporting a bucket's rejected and skipped versions, without sending them
     #[command(after_help = "Examples:\n  minikv replication dismiss photos --key a.jpg")]
     Dismiss {
         /// Name of a bucket that has replication rules
@@ -214,6 +214,20 @@ fn state(link: &LinkLine) -> String {
     } else if *failed > 0 {
         notes.push(format!(
             "rejected versions that only the server's log names: {failed}; a resync may have repaired them, but only {dismiss} clears this count"
+        ));
+    }
+    for skipped in &link.skip_reasons {
+        let example = (!skipped.key.is_empty()).then(|| format!(", including {}", skipped.key));
+        let example = example.unwrap_or_default();
+        notes.push(format!(
+            "skipped versions: {}{example}: {}",
+            skipped.count, skipped.text
+        ));
+    }
+    if !link.disabled_rules.is_empty() {
+        notes.push(format!(
+            "disabled rules: {}",
+            link.disabled_rules.join(", ")
         ));
     }
     notes.extend(link.resync.as_ref().and_then(walk));

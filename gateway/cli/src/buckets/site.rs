@@ -46,6 +46,9 @@ enum SiteCommand {
         /// PEM file with CA certificates or the site's self-signed certificate, used instead of the system CAs
         #[arg(long, value_name = "FILE")]
         ca_cert: Option<PathBuf>,
+        /// Let a site that cannot encrypt store the replicas of encrypted objects in plain text
+        #[arg(long)]
+        allow_unencrypted: bool,
         #[command(flatten)]
         tenants: AllowedTenantsArgs,
         #[command(flatten)]
@@ -105,6 +108,7 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
             secret_key_file,
             region,
             ca_cert,
+            allow_unencrypted,
             tenants,
             own,
         } => {
@@ -115,6 +119,7 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
                 region,
                 ca: ca_cert.as_deref().map(value_file::read).transpose()?,
                 tenants: tenants.into_names(),
+                allow_unencrypted,
             };
             let target = ConnectionArgs {
                 http_endpoint: own.http_endpoint,

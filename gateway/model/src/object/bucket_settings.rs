@@ -45,6 +45,8 @@ pub struct BucketSettings {
     /// Replication to other stores.
     pub replication: Option<Replication>,
     pub website: Option<Website>,
+    /// The digests of the settings that an import has written (`import::setting_digests`).
+    pub imported: String,
 }
 
 /// The settings that control access to a bucket and its logging. The others are not decoded.
@@ -99,6 +101,8 @@ mod wire {
         pub blocks_customer_keys: Option<bool>,
         #[prost(message, optional, tag = "30")]
         pub website: Option<super::Website>,
+        #[prost(string, tag = "31")]
+        pub imported: String,
     }
 
     #[derive(Clone, PartialEq, prost::Message)]
@@ -172,6 +176,7 @@ impl BucketSettings {
             acl: self.acl.as_ref().map(Acl::to_wire),
             notifications: notification::to_wire(&self.notifications),
             website: self.website.clone(),
+            imported: self.imported.clone(),
             replication: self.replication.as_ref().map(Replication::to_wire),
         }
         .encode_to_vec()
@@ -195,6 +200,7 @@ impl BucketSettings {
             acl: stored.acl.map(Acl::of_wire).transpose()?,
             notifications: notification::of_wire(stored.notifications)?,
             website: stored.website,
+            imported: stored.imported,
             replication: stored.replication.map(Replication::of_wire).transpose()?,
         })
     }

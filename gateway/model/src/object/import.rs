@@ -23,8 +23,26 @@ pub const TAGS_HEADER: &str = "x-amz-minikv-imported-tags";
 pub const TAGS_ELEMENT: &str = "ImportedTags";
 /// An element of a version listing: a preserved version's time at its source.
 pub const TIME_ELEMENT: &str = "PreservedTime";
-/// An element of a version listing: the lock headers of an imported version.
+/// An element of a listing with metadata: the version's lock headers.
 pub const LOCK_ELEMENT: &str = "ObjectLock";
+/// Likewise its time to live, or 0. It is listed only if the metadata and the tags are.
+pub const TTL_ELEMENT: &str = "TtlMs";
+/// In a request that changes a bucket setting: the digest of the imported document. In the response
+/// to HeadBucket: all digests, as `RESOURCE=DIGEST&…`.
+pub const SETTINGS_HEADER: &str = "x-amz-minikv-import-settings";
+/// The sub-resources of the settings that an import writes.
+pub const SETTINGS: [&str; 10] = [
+    "cors",
+    "encryption",
+    "lifecycle",
+    "notification",
+    "object-lock",
+    "policy",
+    "publicAccessBlock",
+    "tagging",
+    "versioning",
+    "website",
+];
 
 /// Protobuf field 15 with the value 1, which the decoders of tags and ACLs skip.
 const TAGS_MARK: [u8; 2] = [0x78, 0x01];
@@ -35,6 +53,8 @@ pub enum ImportRequest {
     Copy,
     /// Replaces any tags, and marks the new ones.
     Overwrite,
+    /// Sets a key's time to live, for which S3 has no call.
+    Renew,
     /// Checks that the caller may preserve history.
     Check,
     /// Like `Copy`, for a new version that keeps its history.
@@ -60,6 +80,7 @@ impl ImportRequest {
         Ok(match text {
             "copy" => ImportRequest::Copy,
             "overwrite" => ImportRequest::Overwrite,
+            "renew" => ImportRequest::Renew,
             // Commands of release 0.6 also send `prepare`.
             "check" | "prepare" => ImportRequest::Check,
             fields => return ImportRequest::preserve(parse_fields(fields)?),
@@ -90,7 +111,7 @@ impl ImportRequest {
     }
 
     pub fn needs_root(&self) -> bool {
-        !matches!(self, ImportRequest::Copy | ImportRequest::Overwrite)
+        matches!(self, ImportRequest::Check | ImportRequest::Preserve(_))
     }
 
     pub fn applies_to(&self, operation: &str) -> bool {
@@ -104,6 +125,7 @@ impl ImportRequest {
                     )
             }
             ImportRequest::Overwrite => operation == "PutObjectTagging",
+            ImportRequest::Renew => operation == "RestoreObject",
             ImportRequest::Check => operation == "ListBuckets",
             ImportRequest::Preserve(_) => writes_object || operation == "DeleteObject",
         }
@@ -138,6 +160,7 @@ impl fmt::Display for ImportRequest {
         match self {
             ImportRequest::Copy => f.write_str("copy"),
             ImportRequest::Overwrite => f.write_str("overwrite"),
+            ImportRequest::Renew => f.write_str("renew"),
             ImportRequest::Check => f.write_str("check"),
             ImportRequest::Preserve(preserved) => {
                 if let Some(etag) = &preserved.etag {
@@ -148,6 +171,18 @@ impl fmt::Display for ImportRequest {
             }
         }
     }
+}
+
+/// The digests in `record`, by sub-resource.
+pub fn setting_digests(record: &str) -> impl Iterator<Item = (&str, &str)> {
+    record.split('&').filter_map(|entry| entry.split_once('='))
+}
+
+/// `record` with the digest of one setting replaced.
+pub fn with_setting_digest(record: &str, resource: &str, digest: u32) -> String {
+    let others = setting_digests(record).filter(|(other, _)| *other != resource);
+    let others = others.map(|(other, digest)| format!("{other}={digest}&"));
+    String::from_iter(others) + &format!("{resource}={digest:08x}")
 }
 
 /// Adds the mark to encoded tags if `is_imported`.

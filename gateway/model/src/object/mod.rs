@@ -23,6 +23,7 @@ pub mod etag;
 pub mod event_object;
 pub mod get_plan;
 pub mod import;
+pub mod import_source;
 pub mod json;
 pub mod labels;
 pub mod lifecycle;

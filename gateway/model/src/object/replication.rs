@@ -45,6 +45,8 @@ pub struct BucketReplicationRule {
     pub tags: Vec<(String, String)>,
     /// Whether delete markers are replicated.
     pub has_markers: bool,
+    /// Whether the removal of a version or delete marker is replicated.
+    pub has_deletes: bool,
     /// Whether objects that predate the rule are replicated. `None` if unspecified.
     pub has_existing: Option<bool>,
     /// The destination's ARN, as submitted.
@@ -53,6 +55,8 @@ pub struct BucketReplicationRule {
     pub storage_class: Option<String>,
     /// Only changes after this feed position are replicated.
     pub since: FeedToken,
+    /// When the rule got its filter, in ms since 1970. 0 if that was before release 0.7.
+    pub since_ms: u64,
     /// The ID of the destination store, if it is minikv.
     pub store: Option<String>,
 }
@@ -81,6 +85,8 @@ pub enum ReplicationRuleError {
     SameId(String),
     #[error("Delete marker replication is not supported if any Tag filter is specified")]
     MarkersByTag,
+    #[error("DeleteReplication is not supported if any Tag filter is specified")]
+    DeletesByTag,
 }
 
 impl Destination {
@@ -105,8 +111,16 @@ impl BucketReplicationRule {
 
     /// Whether the rule can apply to this key. Its tag filter may still exclude the object.
     pub fn has_key(&self, key: &[u8]) -> bool {
-        let prefix = self.prefix.as_deref().unwrap_or_default();
-        self.is_enabled && key.starts_with(prefix.as_bytes())
+        self.is_enabled && key.starts_with(self.key_prefix().as_bytes())
+    }
+
+    pub fn key_prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or_default()
+    }
+
+    /// Whether the rule sends a version that was written at this time without being asked to.
+    pub fn is_due_for(&self, written_ms: u64) -> bool {
+        self.has_existing == Some(true) || (1..written_ms).contains(&self.since_ms)
     }
 
     pub fn has_change(&self, change: &KeyChange) -> bool {
@@ -125,25 +139,20 @@ impl BucketReplicationRule {
     pub fn is_same(&self, other: &BucketReplicationRule) -> bool {
         let own = BucketReplicationRule {
             since: other.since.clone(),
+            since_ms: other.since_ms,
             store: other.store.clone(),
             ..self.clone()
         };
         own == *other
     }
-}
 
-impl BucketReplicationRule {
-    /// Whether this rule is a modified version of `before`, in which case the backlog of `before`
-    /// must still be replicated. False if the rule includes existing objects and its filter
-    /// changed, because it then starts over with a full scan.
+    /// Whether this rule is a modified version of `before`, whose backlog must still be replicated.
     pub fn goes_on_from(&self, before: &BucketReplicationRule) -> bool {
-        let has_same_filter = self.prefix.as_deref().unwrap_or_default()
-            == before.prefix.as_deref().unwrap_or_default()
-            && self.tags == before.tags;
-        self.id == before.id
-            && self.arn == before.arn
-            && self.is_enabled == before.is_enabled
-            && (has_same_filter || self.has_existing != Some(true))
+        self.id == before.id && self.arn == before.arn
+    }
+
+    pub fn has_same_filter(&self, other: &BucketReplicationRule) -> bool {
+        self.key_prefix() == other.key_prefix() && self.tags == other.tags
     }
 }
 
@@ -177,6 +186,9 @@ pub fn check(rules: &[BucketReplicationRule]) -> Result<(), ReplicationRuleError
         }
         if rule.has_markers && !rule.tags.is_empty() {
             return Err(ReplicationRuleError::MarkersByTag);
+        }
+        if rule.has_deletes && !rule.tags.is_empty() {
+            return Err(ReplicationRuleError::DeletesByTag);
         }
     }
     Ok(())
@@ -218,6 +230,10 @@ pub mod wire {
         pub since: bytes::Bytes,
         #[prost(string, optional, tag = "11")]
         pub store: Option<String>,
+        #[prost(bool, tag = "12")]
+        pub has_deletes: bool,
+        #[prost(uint64, tag = "13")]
+        pub since_ms: u64,
     }
 
     /// Only the replication field of a bucket's settings.
@@ -242,6 +258,8 @@ impl Replication {
             storage_class: rule.storage_class.clone(),
             since: rule.since.to_bytes(),
             store: rule.store.clone(),
+            has_deletes: rule.has_deletes,
+            since_ms: rule.since_ms,
         };
         wire::Replication {
             role: self.role.clone(),
@@ -265,6 +283,8 @@ impl Replication {
                 storage_class: rule.storage_class,
                 since: FeedToken::parse(&rule.since).map_err(RecordError::new)?,
                 store: rule.store,
+                has_deletes: rule.has_deletes,
+                since_ms: rule.since_ms,
             })
         };
         let rules = stored.rules.into_iter().map(rule);
@@ -327,7 +347,7 @@ mod tests {
         }
     }
 
-    /// A rule's backlog is not dropped when its priority changes.
+    /// A rule's backlog is not dropped when it is edited or disabled.
     #[test]
     fn changed_rule_keeps_its_position() {
         let before = rule("all", 1, "in/", &[]);
@@ -340,14 +360,11 @@ mod tests {
         assert!(with(|rule| rule.has_markers = true));
         assert!(with(|rule| rule.has_existing = Some(true)));
         assert!(with(|rule| rule.prefix = None));
-        assert!(!with(
-            |rule| (rule.prefix, rule.has_existing) = (None, Some(true))
-        ));
         assert!(!with(|rule| rule.id = "other".to_owned()));
         assert!(!with(
             |rule| rule.arn = "arn:minikv:replication::b:photos".to_owned()
         ));
-        assert!(!with(|rule| rule.is_enabled = false));
+        assert!(with(|rule| rule.is_enabled = false));
     }
 
     #[test]

@@ -237,6 +237,8 @@ fn request_for_s3s(
         part_list::stand_in(xml)
     } else if !xml.is_empty() && has_parameter(&facts.query, "encryption") {
         bucket_encryption::for_s3s(&xml)
+    } else if !xml.is_empty() && has_parameter(&facts.query, "replication") {
+        crate::replication::for_s3s(&xml)
     } else {
         xml
     };

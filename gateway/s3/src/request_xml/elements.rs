@@ -95,6 +95,7 @@ const CONTAINERS: &[&str] = &[
     "DefaultRetention",
     "Delete",
     "DeleteMarkerReplication",
+    "DeleteReplication",
     "Destination",
     "EncryptionConfiguration",
     "ErrorDocument",

@@ -80,17 +80,22 @@ pub fn read<T>(
     read(&tree)
 }
 
-/// Removes the first element with this name from a document that `plain` returned. In such a
-/// document, text is escaped and all elements have end tags.
+/// Removes the elements with this name from a document that `plain` returned. In such a document,
+/// text is escaped and all elements have end tags.
 pub fn without(xml: &[u8], name: &str) -> Bytes {
-    let text = String::from_utf8_lossy(xml);
-    let rest = text
-        .split_once(&format!("<{name}"))
-        .and_then(|(before, rest)| {
-            let (_, after) = rest.split_once(&format!("</{name}>"))?;
-            Some([before, after].concat())
-        });
-    rest.unwrap_or_else(|| text.into_owned()).into()
+    let (text, start, end) = (
+        String::from_utf8_lossy(xml),
+        format!("<{name}"),
+        format!("</{name}>"),
+    );
+    let (mut kept, mut rest) = (String::new(), &*text);
+    while let Some((before, element)) = rest.split_once(&start)
+        && let Some((_, after)) = element.split_once(&end)
+    {
+        kept.push_str(before);
+        rest = after;
+    }
+    (kept + rest).into()
 }
 
 /// Returns the normalized document to pass to s3s.

@@ -11,6 +11,7 @@ use minikv_model::object::bucket_settings::BucketSettings;
 use minikv_model::object::compression::Codec;
 use minikv_model::object::cors::CorsRule;
 use minikv_model::object::encryption::{BucketDefault, DefaultMethod};
+use minikv_model::object::import::{SETTINGS, SETTINGS_HEADER, with_setting_digest};
 use minikv_model::object::public_access::PublicAccessBlock;
 use minikv_model::object::tags::{TagError, Tags};
 use parking_lot::Mutex;
@@ -246,6 +247,25 @@ pub fn settings_of(bucket: &Bucket) -> Result<BucketSettings, OpError> {
     BucketSettings::decode(&bucket.settings).map_err(|error| damaged_settings(bucket, error))
 }
 
+/// The setting that an import is changing, and the digest of its document.
+fn imported_setting(caller: &Caller) -> Result<Option<(&'static str, u32)>, OpError> {
+    let request = caller.request();
+    let Some(value) = request.headers.get(SETTINGS_HEADER) else {
+        return Ok(None);
+    };
+    let digest = value
+        .to_str()
+        .ok()
+        .and_then(|text| u32::from_str_radix(text, 16).ok());
+    // Only the setting that the caller is authorized to change.
+    let resource = match &request.query[..] {
+        [(name, _)] => SETTINGS.into_iter().find(|known| known == name),
+        _ => None,
+    };
+    let invalid = || OpError::argument(SETTINGS_HEADER, "Invalid digest of an imported setting");
+    resource.zip(digest).map(Some).ok_or_else(invalid)
+}
+
 /// Applies a change to the bucket. Fails if the bucket was deleted in the meantime, even if a new
 /// bucket has the same name.
 pub(super) async fn change(
@@ -253,9 +273,17 @@ pub(super) async fn change(
     how: impl Fn(&mut Bucket) + Send,
 ) -> Result<(), OpError> {
     let (id, name) = (bucket.id, bucket.directory_name());
+    let imported = imported_setting(bucket.caller())?;
     let guarded = move |facts: &mut Bucket| {
-        if facts.id == id {
-            how(facts);
+        if facts.id != id {
+            return;
+        }
+        how(facts);
+        if let Some((resource, digest)) = imported
+            && let Ok(mut settings) = BucketSettings::decode(&facts.settings)
+        {
+            settings.imported = with_setting_digest(&settings.imported, resource, digest);
+            facts.settings = settings.encode();
         }
     };
     let changed = bucket.store().kv().change_bucket(name, guarded).await;

@@ -14,11 +14,12 @@ use minikv_model::object::compression::Compression;
 use minikv_model::object::encryption::Guard;
 use minikv_model::object::encryption::keys::CustomerKey;
 use minikv_model::object::etag;
-use minikv_model::object::import::{ImportRequest, mark_tags};
+use minikv_model::object::import::ImportRequest;
 use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::ObjectRecord;
 
 use crate::ops::authorize::{self, AuthorizedBucket, UploadAccess};
+use crate::ops::imported::mark_imported;
 use crate::ops::upload_part::{OpenUpload, find_upload};
 use crate::ops::version::part_record;
 use crate::ops::{OpContext, OpError, VersionName, encryption, lifecycle};
@@ -152,15 +153,18 @@ async fn attempt(
     object.compression = packed;
     object.owner = bucket.effective_owner(object.owner);
     let guard = object.guard().cloned();
-    let new = NewVersion {
+    let mut new = NewVersion {
         etag: etag.clone(),
         size: stored,
         meta: object.encode(),
-        tags: mark_tags(record.acl.encode_with(&record.tags), is_import),
+        tags: record.acl.encode_with(&record.tags),
         // The core keeps the lock with the upload.
         lock: Lock::default(),
         ttl: None,
     };
+    if is_import {
+        mark_imported(&mut new, bucket.caller())?;
+    }
     let mut conditions = request.conditions.clone();
     if conditions == Conditions::default() {
         conditions.if_match.clone_from(&record.if_match);

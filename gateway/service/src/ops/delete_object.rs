@@ -11,12 +11,13 @@ use minikv_model::object::import::ImportRequest;
 use minikv_model::object::name::ObjectKey;
 
 use crate::ops::authorize::{self, ResolvedBucket};
+use crate::ops::imported::named_source;
 use crate::ops::object_lock::with_bypass;
 use crate::ops::version::record_of;
 use crate::ops::{DeleteTarget, OpContext, OpError, VersionName};
 use crate::store::{
     Bucket, Conditions, Deleted, GatewayStore, Revision, Version, VersionId, VersionSelector,
-    WriteBatch,
+    Versioning, WriteBatch,
 };
 use crate::tenancy::bucket::BucketRef;
 
@@ -51,19 +52,23 @@ pub async fn delete_object(
     import: Option<&ImportRequest>,
 ) -> Result<DeleteReply, OpError> {
     let visit = authorize::find(ctx, caller, &request.bucket).await?;
+    // An import's delete marker names its source in its ID.
+    let source = named_source(caller)?.filter(|_| visit.versioning == Versioning::Enabled);
+    let marker = source.and_then(|source| source.marker_id()).map(|id| {
+        Box::new(Preserved {
+            id: Some(id),
+            modified_ms: ctx.now_ms(),
+            ..Preserved::default()
+        })
+    });
+    let preserved = import.and_then(ImportRequest::preserved);
+    let preserved = preserved.or(marker.as_deref().filter(|_| request.version.is_none()));
     let target = DeleteTarget {
         key: request.key,
         version: request.version,
         conditions: request.conditions,
     };
-    delete_one(
-        &visit,
-        target,
-        request.bypass_governance,
-        None,
-        import.and_then(ImportRequest::preserved),
-    )
-    .await
+    delete_one(&visit, target, request.bypass_governance, None, preserved).await
 }
 
 /// Deletes one key, if the caller is authorized. The deletes of a `batch` may share an entry.

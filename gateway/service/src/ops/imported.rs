@@ -1,10 +1,12 @@
 //! What a stored version has from an import, as part of the result of an operation on it.
 
 use minikv_base::types::preserved::Preserved;
-use minikv_model::object::import::are_tags_imported;
+use minikv_model::auth::caller::Caller;
+use minikv_model::object::import::{are_tags_imported, mark_tags};
+use minikv_model::object::import_source::{self, ImportSource};
 
 use crate::ops::{OpError, VersionName};
-use crate::store::{Lock, Version, VersionId};
+use crate::store::{NewVersion, Version, VersionId};
 
 /// What a version has from an import.
 #[derive(Clone, Debug)]
@@ -13,8 +15,7 @@ pub struct ImportFacts {
     pub internal_id: VersionId,
     pub preserved: Option<Preserved>,
     pub has_imported_tags: bool,
-    /// Its current lock, which a later import compares with the source's.
-    pub lock: Lock,
+    pub source: Option<ImportSource>,
 }
 
 impl ImportFacts {
@@ -22,12 +23,13 @@ impl ImportFacts {
     pub fn from_version(version: &Version) -> Option<Box<ImportFacts>> {
         let preserved = Preserved::read(&version.new.meta);
         let has_imported_tags = are_tags_imported(&version.new.tags);
-        (preserved.is_some() || has_imported_tags).then(|| {
+        let source = ImportSource::read(&version.new.meta);
+        (preserved.is_some() || has_imported_tags || source.is_some()).then(|| {
             Box::new(ImportFacts {
                 internal_id: version.id,
                 preserved,
                 has_imported_tags,
-                lock: version.new.lock,
+                source,
             })
         })
     }
@@ -35,6 +37,25 @@ impl ImportFacts {
     pub fn preserved_id(&self) -> Option<&str> {
         self.preserved.as_ref()?.id.as_deref()
     }
+}
+
+/// The source that an import names for the version that it writes.
+pub(super) fn named_source(caller: &Caller) -> Result<Option<ImportSource>, OpError> {
+    let Some(value) = caller.request().headers.get(import_source::HEADER) else {
+        return Ok(None);
+    };
+    let source = value.to_str().ok().and_then(ImportSource::parse);
+    let invalid = || OpError::argument(import_source::HEADER, "Invalid source of an import");
+    source.map(Some).ok_or_else(invalid)
+}
+
+/// Records that an import has written this object.
+pub(super) fn mark_imported(new: &mut NewVersion, caller: &Caller) -> Result<(), OpError> {
+    new.tags = mark_tags(new.tags.clone(), true);
+    if let Some(source) = named_source(caller)? {
+        new.meta = source.followed_by(&new.meta);
+    }
+    Ok(())
 }
 
 pub type VersionResult<T> = Result<VersionReply<T>, OpError>;

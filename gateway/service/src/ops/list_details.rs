@@ -3,6 +3,8 @@
 //!
 //! Always true: a listing shows them only for objects whose metadata or tags the caller may read directly.
 
+use std::time::Duration;
+
 use minikv_model::auth::permit::Action;
 use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::tags::Tags;
@@ -10,14 +12,17 @@ use minikv_model::object::tags::Tags;
 use crate::ops::OpError;
 use crate::ops::authorize::AuthorizedBucket;
 use crate::ops::version::{record_of, tags_of};
-use crate::store::Version;
+use crate::store::{Lock, Version};
 
-/// The metadata and tags of a listed object. Each is `None` if the caller is not allowed to read
-/// it.
+/// What a listing can add to an object. The metadata and the tags are each `None` if the caller is
+/// not allowed to read them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedDetails {
     pub record: Option<ObjectRecord>,
     pub tags: Option<Tags>,
+    pub ttl: Option<Duration>,
+    /// The caller may not be allowed to read it.
+    pub lock: Lock,
 }
 
 pub(super) fn details_of(
@@ -44,5 +49,7 @@ pub(super) fn details_of(
         tags: may_read_tags
             .then(|| tags_of(bucket, version))
             .transpose()?,
+        ttl: version.new.ttl,
+        lock: version.new.lock,
     }))
 }

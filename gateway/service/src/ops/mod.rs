@@ -98,7 +98,7 @@ pub use bucket_settings::{
     BucketEncryption, change_bucket_tagging, cors_rules, get_bucket_compression, get_bucket_cors,
     get_bucket_encryption, get_bucket_tagging, get_public_access_block, put_bucket_compression,
     put_bucket_cors, put_bucket_encryption, put_bucket_tagging, put_bucket_versioning,
-    put_public_access_block,
+    put_public_access_block, settings_of,
 };
 pub use bucket_website::{
     delete_bucket_website, get_bucket_website, put_bucket_website, website_with_suspensions,

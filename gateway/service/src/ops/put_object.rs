@@ -7,7 +7,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::object::acl;
 use minikv_model::object::checksum::Checksum;
 use minikv_model::object::encryption::{Guard, RequestedEncryption};
-use minikv_model::object::import::{ImportRequest, mark_tags};
+use minikv_model::object::import::ImportRequest;
 use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata::UserMetadata;
 use minikv_model::object::name::ObjectKey;
@@ -16,6 +16,7 @@ use minikv_model::object::tags::Tags;
 
 use crate::ops::authorize::ResolvedBucket;
 use crate::ops::encryption::{self, WriteEncryption};
+use crate::ops::imported::mark_imported;
 use crate::ops::lifecycle;
 use crate::ops::new_object::{self, NewObject, NewObjectSpec};
 use crate::ops::object_lock::check_lock;
@@ -119,7 +120,9 @@ pub(super) async fn put_in<'a>(
         tags,
         conditions,
     } = store(ctx, &object, request).await?;
-    new.tags = mark_tags(new.tags, import.is_some());
+    if import.is_some() {
+        mark_imported(&mut new, caller)?;
+    }
     let (bucket, etag) = (&object.bucket, new.etag.clone());
     let kv = bucket.store().kv();
     let written = match batch {

@@ -12,6 +12,8 @@ use minikv_model::object::lock::hold_name;
 use super::xml::escaped;
 
 pub const STORAGE_CLASS: HeaderName = HeaderName::from_static("x-amz-storage-class");
+pub const ENCRYPTION: &str = "x-amz-server-side-encryption";
+pub const TAG_COUNT: &str = "x-amz-tagging-count";
 pub const REDIRECT: HeaderName = HeaderName::from_static("x-amz-website-redirect-location");
 pub const LOCK_MODE: HeaderName = HeaderName::from_static("x-amz-object-lock-mode");
 pub const LOCK_UNTIL: HeaderName = HeaderName::from_static("x-amz-object-lock-retain-until-date");

@@ -48,6 +48,7 @@ pub mod targets;
 pub mod tenants;
 pub mod trust;
 pub(crate) mod watermark;
+mod window;
 pub mod xml;
 
 use std::collections::BTreeMap;

@@ -48,12 +48,13 @@ pub struct NewSite {
     pub ca: Option<String>,
     /// The tenants that may use it, as `AllowedTenants` reads them.
     pub tenants: Vec<String>,
+    pub allows_unencrypted: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Site {
-    endpoint: String,
-    pub(crate) region: String,
+    pub(crate) endpoint: String,
+    region: String,
     access_key: String,
     secret_key: Sealed,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -62,6 +63,9 @@ pub struct Site {
     created_ms: u64,
     #[serde(default, skip_serializing_if = "AllowedTenants::is_unrestricted")]
     tenants: AllowedTenants,
+    /// Whether the replicas of encrypted objects may be stored without encryption.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) allows_unencrypted: bool,
 }
 
 /// A tenant's use of a destination bucket, in the row with that bucket's name. It outlives the rules
@@ -87,6 +91,9 @@ pub struct SiteLine {
     /// The tenants that may use it. Empty: all of them.
     #[serde(default)]
     pub tenants: Vec<String>,
+    /// Whether the replicas of encrypted objects may be stored without encryption.
+    #[serde(default)]
+    pub allow_unencrypted: bool,
 }
 
 /// Why a site cannot be used.
@@ -96,6 +103,10 @@ pub enum SiteError {
     Change(#[from] ChangeError),
     #[error("the request to the site failed: {0}")]
     Store(#[from] StoreError),
+    #[error(
+        "the site's response is not from an S3 API; check the port, which may be that of a console"
+    )]
+    NotS3,
 }
 
 /// The identity that the secret key is bound to. It cannot collide with an access key.
@@ -138,6 +149,7 @@ impl Site {
             ca: new.ca.clone(),
             created_ms: now_ms,
             tenants: AllowedTenants::default(),
+            allows_unencrypted: new.allows_unencrypted,
             endpoint,
         })
     }
@@ -212,12 +224,12 @@ impl Outbound {
         &self.inner.kv
     }
 
-    pub(crate) async fn read_site(&self, name: &str) -> Result<(Site, Bytes), ChangeError> {
+    pub(crate) async fn read_site(&self, name: &str) -> Result<Site, ChangeError> {
         let row = self.inner.kv.shared_row(TABLE, name.as_bytes()).await?;
         let row = row.ok_or_else(|| not_found(name))?.value;
         let unreadable =
             || ChangeError::Invalid(format!("the site {name} cannot be read; define it again"));
-        Ok((Site::decode(&row).ok_or_else(unreadable)?, row))
+        Site::decode(&row).ok_or_else(unreadable)
     }
 
     pub(crate) fn store_of(&self, name: &str, site: &Site) -> Result<RemoteStore, ChangeError> {
@@ -226,17 +238,17 @@ impl Outbound {
         site.store(name, &ring).map_err(ChangeError::Invalid)
     }
 
-    /// Returns a site's store for a bucket of `tenant`, and the row it was built from.
+    /// Returns a site's store for a bucket of `tenant`, and its definition.
     pub(crate) async fn site_for(
         &self,
         name: &str,
         tenant: TenantId,
-    ) -> Result<(RemoteStore, Bytes), ChangeError> {
-        let (site, row) = self.read_site(name).await?;
+    ) -> Result<(RemoteStore, Site), ChangeError> {
+        let site = self.read_site(name).await?;
         if !site.tenants.allows(tenant) {
             return Err(restricted(name));
         }
-        Ok((self.store_of(name, &site)?, row))
+        Ok((self.store_of(name, &site)?, site))
     }
 
     /// Fails with `ChangeError::Denied` if the site exists and is restricted to other tenants.
@@ -261,7 +273,7 @@ impl Outbound {
         is_exclusive: bool,
     ) -> Result<(), ChangeError> {
         let (kv, table) = (&self.inner.kv, SharedTable::Destinations);
-        let (site, _) = self.read_site(&to.site).await?;
+        let site = self.read_site(&to.site).await?;
         let own = Claim {
             tenant: tenant.0,
             site: to.site.clone(),
@@ -403,6 +415,7 @@ impl Outbound {
                     .as_ref()
                     .map(|site| site.tenants.names())
                     .unwrap_or_default(),
+                allow_unencrypted: site.as_ref().is_some_and(|site| site.allows_unencrypted),
                 buckets: here.map(|(bucket, _)| bucket.clone()).collect(),
                 name,
             }
@@ -412,11 +425,12 @@ impl Outbound {
 
     /// Checks that the site is reachable and accepts the access key.
     pub async fn test_site(&self, name: &str) -> Result<(), SiteError> {
-        let (site, _) = self.read_site(name).await?;
+        let site = self.read_site(name).await?;
         let store = self.store_of(name, &site)?.brief();
         match store.call(StoreRequest::service(Method::GET)).await {
             // The key is valid. It does not need permission to list all buckets.
             Err(refused) if refused.code() == "AccessDenied" => Ok(()),
+            Ok(list) if list.xml().name != "ListAllMyBucketsResult" => Err(SiteError::NotS3),
             asked => Ok(asked.map(drop)?),
         }
     }

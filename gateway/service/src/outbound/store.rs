@@ -202,6 +202,11 @@ impl RemoteStore {
         self.policy
     }
 
+    /// The region that a bucket's requests are signed for, which a response may have corrected.
+    pub(crate) fn region(&self, bucket: &str) -> String {
+        self.route(bucket).region
+    }
+
     pub fn with_policy(self, policy: RetryPolicy) -> RemoteStore {
         RemoteStore { policy, ..self }
     }

@@ -69,6 +69,16 @@ impl Element {
             .next()
             .map_or("", |child| child.text.as_str())
     }
+
+    /// The element as a document. Attributes, and the text between children, are omitted.
+    pub fn to_xml(&self) -> String {
+        let content = if self.children.is_empty() {
+            escaped(&self.text)
+        } else {
+            self.children.iter().map(Element::to_xml).collect()
+        };
+        format!("<{0}>{content}</{0}>", self.name)
+    }
 }
 
 /// Escapes text for use between tags.

@@ -1,5 +1,5 @@
 //! Reads the attributes of a version that can change without affecting its ETag or date: tags,
-//! retention and legal hold.
+//! retention and legal hold. It also looks for an ACL, which is reported instead of copied.
 //!
 //! S3 omits their headers if the access key may not read them, so a missing header proves nothing.
 //! Permissions can differ by prefix, so any attribute that a version's headers do not show is
@@ -12,10 +12,14 @@ use std::cell::Cell;
 
 use http::{HeaderMap, Method};
 use minikv_model::object::{dates, replica};
-use minikv_service::outbound::copy::{LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL, put_attributes};
+use minikv_service::outbound::copy::{
+    LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL, TAG_COUNT, put_attributes,
+};
 use minikv_service::outbound::xml::Element;
 
-use super::headers::{self, TAG_COUNT};
+use super::bucket::Inspected;
+use super::documents::is_shared;
+use super::headers;
 use super::report::Report;
 use super::settings::{is_denied, is_not_offered};
 use super::transfer::at_source;
@@ -24,7 +28,8 @@ use minikv_client::{CliClient, ClientCall, TOO_LARGE};
 
 const MAX_DOCUMENT_BYTES: usize = 64 << 10;
 /// Root elements of the responses. Their names vary between stores.
-const DOCUMENTS: [&str; 5] = [
+const DOCUMENTS: [&str; 6] = [
+    "AccessControlPolicy",
     "Tagging",
     "Retention",
     "ObjectLockRetention",
@@ -40,16 +45,23 @@ pub enum Attribute {
     Tags,
     Retention,
     LegalHold,
+    Acl,
 }
 
 impl Attribute {
-    pub const ALL: [Attribute; 3] = [Attribute::Tags, Attribute::Retention, Attribute::LegalHold];
+    pub const ALL: [Attribute; 4] = [
+        Attribute::Tags,
+        Attribute::Retention,
+        Attribute::LegalHold,
+        Attribute::Acl,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
             Attribute::Tags => "tags",
             Attribute::Retention => "retention",
             Attribute::LegalHold => "legal holds",
+            Attribute::Acl => "object ACLs",
         }
     }
 
@@ -58,6 +70,7 @@ impl Attribute {
             Attribute::Tags => "tagging",
             Attribute::Retention => "retention",
             Attribute::LegalHold => "legal-hold",
+            Attribute::Acl => "acl",
         }
     }
 
@@ -66,6 +79,7 @@ impl Attribute {
             Attribute::Tags => "s3:GetObjectTagging and s3:GetObjectVersionTagging",
             Attribute::Retention => "s3:GetObjectRetention",
             Attribute::LegalHold => "s3:GetObjectLegalHold",
+            Attribute::Acl => "s3:GetObjectAcl and s3:GetObjectVersionAcl",
         }
     }
 }
@@ -164,15 +178,16 @@ pub struct SourceAttributes<'a> {
     report: &'a Report,
     /// Whether the bucket can have each attribute, indexed by `Attribute`. An attribute that it
     /// cannot have is never requested.
-    possible: [Cell<bool>; 3],
+    possible: [Cell<bool>; 4],
 }
 
 impl<'a> SourceAttributes<'a> {
-    pub fn new(source: &'a CliClient, report: &'a Report, may_have_lock: bool) -> Self {
+    pub fn new(source: &'a CliClient, report: &'a Report, bucket: &Inspected) -> Self {
+        let lock = bucket.may_have_lock;
         SourceAttributes {
             source,
             report,
-            possible: [true, may_have_lock, may_have_lock].map(Cell::new),
+            possible: [true, lock, lock, bucket.may_have_acls].map(Cell::new),
         }
     }
 
@@ -221,6 +236,10 @@ impl<'a> SourceAttributes<'a> {
             found.hold = get(Attribute::LegalHold)
                 .await?
                 .map(|xml| hold(xml.text_of("Status")));
+        }
+        let acl = get(Attribute::Acl).await?;
+        if acl.is_some_and(|acl| is_shared(&acl)) {
+            self.report.has_acl(key);
         }
         Ok(found)
     }

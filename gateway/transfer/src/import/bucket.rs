@@ -10,15 +10,19 @@ use bytes::Bytes;
 use http::Method;
 use minikv_service::outbound::xml::Element;
 
+use super::documents::parsed;
 use super::listing::BucketListing;
 use super::omissions;
+use super::product::Product;
 use super::report::Report;
 use super::settings::{
-    Buckets, LIFECYCLE, LOCK, POLICY, document_of, get, is_denied, is_not_offered, put,
+    Buckets, LOCK, LOCK_WITHOUT_RULE, Wanted, get, is_denied, is_not_offered, wanted as read_wanted,
 };
 use super::transfer::{at_source, expect};
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::{CliClient, ClientCall};
+
+const VERSIONING: &str = "versioning";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Versioning {
@@ -41,40 +45,49 @@ impl Versioning {
         Ok((versioning, answer))
     }
 
-    async fn write(self, client: &CliClient, bucket: &str) -> Result<(), Failure> {
+    fn document(self) -> Bytes {
         let status = match self {
             Versioning::Suspended => "Suspended",
             Versioning::Enabled | Versioning::Off => "Enabled",
         };
-        let document =
-            format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
-        put(client, bucket, "versioning", document.into()).await
+        format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>")
+            .into()
     }
 }
 
-pub struct Prepared {
-    /// Whether the source bucket has, or ever had, versioning. If not, it is listed without
-    /// versions, which every store supports.
-    pub source_has_versions: bool,
-    /// Whether the destination bucket exists. `false` only in a dry run.
-    pub exists: bool,
-    lock: Option<Bytes>,
+/// The state of both buckets before the import.
+pub struct Inspected {
+    pub product: Product,
+    wanted: Versioning,
+    /// `None` if the destination bucket does not exist.
+    here: Option<Versioning>,
+    /// The versioning state to leave after the last object is copied.
+    at_the_end: Versioning,
+    pub has_lock: bool,
+    pub has_lock_here: bool,
     /// Whether the source bucket might use object lock. This includes a versioned bucket whose lock
     /// configuration the source's access key is not allowed to read.
     pub may_have_lock: bool,
-    /// The versioning state to restore after the last object is copied.
-    at_the_end: Versioning,
+    default_retention: Wanted,
+    /// Whether objects at the source can have ACLs.
+    pub may_have_acls: bool,
 }
 
-impl Prepared {
-    pub fn has_lock(&self) -> bool {
-        self.lock.is_some()
+impl Inspected {
+    /// Whether the source bucket has, or ever had, versioning. If not, it is listed without
+    /// versions, which every store supports.
+    pub fn source_has_versions(&self) -> bool {
+        self.wanted != Versioning::Off
+    }
+
+    pub fn exists(&self) -> bool {
+        self.here.is_some()
     }
 }
 
 impl Buckets<'_> {
-    /// Prepares the destination bucket for the first object.
-    pub async fn prepare(&self, report: &Report) -> Result<Prepared, Failure> {
+    /// Changes nothing. Fails if the destination bucket cannot take the source's objects.
+    pub async fn inspect(&self, report: &Report) -> Result<Inspected, Failure> {
         let (read, is_inferred) = match Versioning::read(self.source, self.from).await {
             Err(failure) if is_denied(&failure) => (self.infer_versioning(report).await, true),
             Err(failure) => (Err(failure), false),
@@ -97,23 +110,27 @@ impl Buckets<'_> {
             }
             Err(failure) => return Err(at_source(failure)),
         };
-        let read_lock = get(self.source, self.from, LOCK.1).await;
-        let (lock, may_have_lock) = match read_lock.clone() {
+        let (read_lock, ownership, product) = futures::join!(
+            get(self.source, self.from, LOCK.1),
+            get(self.source, self.from, "ownershipControls"),
+            self.source_product(),
+        );
+        let product = product?;
+        let lock = read_lock.as_ref().ok().and_then(|lock| parsed(lock));
+        let has_lock = lock.is_some_and(|lock| !lock.children.is_empty());
+        let (default_retention, may_have_lock) = match read_lock {
             // Object lock requires versioning, so this unversioned bucket cannot have it.
             Err(failure) if is_denied(&failure) && wanted == Versioning::Off && !is_inferred => {
-                (None, false)
+                (Wanted::Unset, false)
             }
             Err(failure) if is_denied(&failure) => {
                 let why = "access denied; the source's access key needs s3:GetBucketObjectLockConfiguration";
                 report.denied("object lock", why.to_owned(), self.with_settings);
-                (None, true)
+                (Wanted::Unknown, true)
             }
-            read => {
-                let lock = document_of(LOCK, read, report)?;
-                (lock.clone(), lock.is_some())
-            }
+            read => (read_wanted(LOCK, read, Some(report))?, has_lock),
         };
-        if is_inferred && lock.is_some() {
+        if is_inferred && has_lock {
             wanted = Versioning::Enabled;
         }
         let here = match Versioning::read(self.here, self.into).await {
@@ -132,37 +149,62 @@ impl Buckets<'_> {
             }
             Err(failure) => return Err(failure),
         };
+        if here.is_some() {
+            self.read_written().await?;
+        }
         let at_the_end = match here {
             None | Some(Versioning::Off) => wanted,
+            Some(here) if wanted == Versioning::Off || is_inferred => here,
+            Some(here) if self.has_written(VERSIONING, &here.document()) => wanted,
             Some(here) => here,
         };
         if wanted == Versioning::Suspended && at_the_end == Versioning::Enabled {
-            // Versioning at the destination was enabled either deliberately or by an interrupted
-            // import.
             report.setting(
                 "suspended versioning",
                 "versioning is enabled at the destination",
             );
         }
         if wanted == Versioning::Enabled && at_the_end == Versioning::Suspended && !is_inferred {
-            report.only_at_destination("suspended versioning");
+            if self.with_settings {
+                report.setting("versioning", "it is suspended at the destination");
+            } else {
+                report.only_at_destination("suspended versioning");
+            }
         }
-        match here {
-            None if self.is_dry_run => {}
-            None => self.create(wanted, lock.is_some()).await?,
-            Some(here) => self.adapt(here, wanted, lock.is_some()).await?,
+        let ownership = ownership.ok().and_then(|document| parsed(&document));
+        let disables_acls = ownership.is_some_and(|controls| {
+            let mut rules = controls.all("Rule");
+            rules.any(|rule| rule.text_of("ObjectOwnership") == "BucketOwnerEnforced")
+        });
+        let inspected = Inspected {
+            product,
+            wanted,
+            here,
+            at_the_end,
+            has_lock,
+            has_lock_here: here.is_some() && self.has_lock_here().await?,
+            may_have_lock,
+            default_retention,
+            may_have_acls: product != Product::Minio && !disables_acls,
+        };
+        self.check_adaptable(&inspected).await?;
+        Ok(inspected)
+    }
+
+    /// Prepares the destination bucket for the first object. Returns whether it has a default retention.
+    pub async fn prepare(&self, inspected: &Inspected, report: &Report) -> Result<bool, Failure> {
+        if !self.is_dry_run {
+            self.create_or_adapt(inspected).await?;
         }
+        self.guard_access(report).await?;
         if self.with_settings {
-            self.warn_if_removed(LOCK, &read_lock, report).await?;
             self.copy_early_settings(report).await?;
         }
-        Ok(Prepared {
-            source_has_versions: wanted != Versioning::Off,
-            exists: here.is_some() || !self.is_dry_run,
-            lock,
-            may_have_lock,
-            at_the_end,
-        })
+        // A new default retention waits for the last object, but a removed one must not lock any.
+        match inspected.default_retention {
+            Wanted::Unset if self.with_settings => self.follow_lock(&Wanted::Unset, report).await,
+            _ => Ok(self.at_destination(LOCK.1).await?.is_some()),
+        }
     }
 
     /// Infers the versioning state for an access key without `s3:GetBucketVersioning`, by listing
@@ -215,94 +257,82 @@ impl Buckets<'_> {
         Ok(versioning)
     }
 
-    async fn create(&self, versioning: Versioning, has_lock: bool) -> Result<(), Failure> {
-        let create = ClientCall::new(Method::PUT).bucket(self.into);
-        let create = match has_lock {
-            true => create.header("x-amz-bucket-object-lock-enabled", "true"),
-            false => create,
+    async fn write_versioning(&self, versioning: Versioning) -> Result<(), Failure> {
+        self.write(VERSIONING, Some(versioning.document())).await
+    }
+
+    async fn create_or_adapt(&self, inspected: &Inspected) -> Result<(), Failure> {
+        if !inspected.exists() {
+            let mut create = ClientCall::new(Method::PUT).bucket(self.into);
+            if inspected.has_lock {
+                create = create.header("x-amz-bucket-object-lock-enabled", "true");
+            }
+            match self.here.send(create).await {
+                // The response to an earlier attempt was lost.
+                Err(failure) if failure.code.as_deref() == Some("BucketAlreadyOwnedByYou") => {}
+                created => drop(created.map_err(|failure| failure.fix(self.other_name()))?),
+            }
+        }
+        let needs_lock = inspected.exists() && inspected.has_lock && !inspected.has_lock_here;
+        let versioning = match (inspected.wanted, inspected.here) {
+            (Versioning::Off, _) | (_, Some(Versioning::Enabled)) => None,
+            _ if needs_lock || !self.preserves => Some(Versioning::Enabled),
+            (_, Some(Versioning::Suspended)) => None,
+            (wanted, _) => Some(wanted),
         };
-        match self.here.send(create).await {
-            // The response to an earlier attempt was lost.
-            Err(failure) if failure.code.as_deref() == Some("BucketAlreadyOwnedByYou") => {}
-            created => drop(created.map_err(|failure| failure.fix(self.other_name()))?),
+        if let Some(versioning) = versioning {
+            self.write_versioning(versioning).await?;
         }
-        match versioning {
-            Versioning::Off => Ok(()),
-            _ if self.preserves => versioning.write(self.here, self.into).await,
-            _ => Versioning::Enabled.write(self.here, self.into).await,
-        }
-    }
-
-    /// Completes the destination bucket after the last object.
-    pub async fn finish(&self, prepared: &Prepared, report: &Report) -> Result<(), Failure> {
-        if self.with_settings {
-            self.copy_late_settings(prepared.lock.clone(), report)
-                .await?;
-        } else {
-            // These two expose or delete data, so they are checked even with --no-settings.
-            for setting in [POLICY, LIFECYCLE] {
-                let read = get(self.source, self.from, setting.1).await;
-                self.warn_if_removed(setting, &read, report).await?;
-            }
-        }
-        match prepared.at_the_end {
-            Versioning::Suspended if !self.is_dry_run => {
-                Versioning::Suspended.write(self.here, self.into).await
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Enables versioning and object lock on an existing bucket only if it is empty, because
-    /// neither can be undone.
-    async fn adapt(
-        &self,
-        here: Versioning,
-        wanted: Versioning,
-        wants_lock: bool,
-    ) -> Result<(), Failure> {
-        let is_ready =
-            here == Versioning::Enabled || (self.preserves && here == Versioning::Suspended);
-        let needs_versions = wanted != Versioning::Off && !is_ready;
-        let needs_lock = wants_lock && !self.has_lock_here().await?;
-        if !needs_versions && !needs_lock {
-            return Ok(());
-        }
-        if here == Versioning::Off || needs_lock {
-            let call = ClientCall::new(Method::GET).bucket(self.into);
-            let call = call.query("versions", "").query("max-keys", "1");
-            let first = self.here.send_xml(call).await?;
-            let is_empty = !["Version", "DeleteMarker"]
-                .iter()
-                .any(|name| first.all(name).next().is_some());
-            if !is_empty {
-                let what = if needs_lock {
-                    "object lock"
-                } else {
-                    "versioning"
-                };
-                let what = format!(
-                    "bucket {} already exists at the destination without {what}, which the source has",
-                    self.into
-                );
-                return Err(Failure::new(Exit::Precondition, what).fix(self.other_name()));
-            }
-        }
-        if self.is_dry_run {
-            return Ok(());
-        }
-        Versioning::Enabled.write(self.here, self.into).await?;
         if needs_lock {
-            let document = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
-            put(self.here, self.into, LOCK.1, document.into()).await?;
+            self.write(LOCK.1, Some(LOCK_WITHOUT_RULE.into())).await?;
         }
         Ok(())
     }
 
-    pub(crate) async fn has_lock_here(&self) -> Result<bool, Failure> {
+    /// Completes the destination bucket after the last object.
+    pub async fn finish(&self, inspected: &Inspected, report: &Report) -> Result<(), Failure> {
+        if !self.is_dry_run && inspected.source_has_versions() {
+            let (now, _) = Versioning::read(self.here, self.into).await?;
+            if now != inspected.at_the_end {
+                self.write_versioning(inspected.at_the_end).await?;
+            }
+        }
+        self.copy_late_settings(&inspected.default_retention, report)
+            .await
+    }
+
+    /// An existing bucket gets versioning and object lock only if it is empty, because neither can
+    /// be undone.
+    async fn check_adaptable(&self, inspected: &Inspected) -> Result<(), Failure> {
+        let what = match inspected.here {
+            Some(_) if inspected.has_lock && !inspected.has_lock_here => "object lock",
+            Some(Versioning::Off) if inspected.source_has_versions() => "versioning",
+            _ => return Ok(()),
+        };
+        let call = ClientCall::new(Method::GET).bucket(self.into);
+        let call = call.query("versions", "").query("max-keys", "1");
+        let first = self.here.send_xml(call).await?;
+        if first
+            .all("Version")
+            .chain(first.all("DeleteMarker"))
+            .count()
+            == 0
+        {
+            return Ok(());
+        }
+        let what = format!(
+            "bucket {} already exists at the destination without {what}, which the source has",
+            self.into
+        );
+        Err(Failure::new(Exit::Precondition, what).fix(self.other_name()))
+    }
+
+    async fn has_lock_here(&self) -> Result<bool, Failure> {
         match get(self.here, self.into, LOCK.1).await {
             Ok(_) => Ok(true),
             Err(failure) if failure.exit == Exit::NotFound => Ok(false),
+            // The listings are then not trusted to show that a copy has no lock.
+            Err(failure) if is_denied(&failure) => Ok(true),
             Err(failure) => Err(failure),
         }
     }

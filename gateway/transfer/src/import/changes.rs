@@ -1,6 +1,6 @@
 //! Determines what has changed in a previously copied version whose content is the same. No I/O.
 //!
-//! An import keeps no state, so it cannot always tell which side was changed:
+//! An import cannot always tell which side was changed:
 //!
 //! ```text
 //!   headers, metadata    copied again if the source's date says that it was rewritten there; otherwise kept
@@ -15,25 +15,27 @@ use std::collections::BTreeMap;
 
 use http::HeaderMap;
 use minikv_model::object::record::header_text;
-use minikv_service::outbound::copy::STORAGE_CLASS;
+use minikv_service::outbound::copy::{ENCRYPTION, STORAGE_CLASS};
 
 use super::attributes::{Attributes, Retention, TagSet};
-use super::headers::{self, ENCRYPTION, MTIME};
+use super::headers::{self, MTIME};
 use super::listing::Version;
 
 /// Pairs versions of the source with their copies. Both lists and the result begin with the newest version.
 ///
 /// A version whose ETag is not found at the destination is paired by position and size.
 /// `Compared::is_copy` then confirms the pair.
-pub fn pairs<'a>(source: &'a [Version], here: &'a [Version]) -> Vec<(&'a Version, &'a Version)> {
-    let objects = |versions: &'a [Version]| versions.iter().filter(|version| !version.is_marker);
-    let here: Vec<&Version> = objects(here).collect();
+pub fn pairs<'a>(
+    source: impl IntoIterator<Item = &'a Version>,
+    here: impl IntoIterator<Item = &'a Version>,
+) -> Vec<(&'a Version, &'a Version)> {
+    let here = Vec::from_iter(here.into_iter().filter(|copy| !copy.is_marker));
     let mut by_etag: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, version) in here.iter().enumerate() {
         by_etag.entry(&version.etag).or_default().push(at);
     }
     let (mut pairs, mut next) = (Vec::new(), 0);
-    for version in objects(source) {
+    for version in source.into_iter().filter(|version| !version.is_marker) {
         let same = by_etag.get(version.etag.as_str());
         let same = same.and_then(|all| all.get(all.partition_point(|at| *at < next)));
         let at = same.copied().unwrap_or(next);
@@ -109,7 +111,10 @@ impl Compared {
             }
         }
         Compared {
-            is_copy: version.etag == copy.etag || has_same_date || copy.preserved_ms.is_some(),
+            is_copy: version.etag == copy.etag
+                || has_same_date
+                || copy.preserved_ms.is_some()
+                || copy.is_recorded_copy_of(version),
             is_foreign: is_foreign && copy.preserved_ms.is_none(),
             headers_differ: significant(&wanted) != significant(&stored),
             is_outdated,

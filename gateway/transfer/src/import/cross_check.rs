@@ -18,9 +18,9 @@ use tokio::sync::mpsc::Sender;
 
 use super::key_iterator::KeyIterator;
 use super::listing::{BucketListing, Key, Version};
-use super::report::Report;
-use super::transfer::{at_source, is_transient};
-use minikv_client::exit::Failure;
+use super::minio;
+use super::transfer::at_source;
+use minikv_client::exit::{Exit, Failure};
 
 const MAX_UNMATCHED: usize = 20_000;
 /// The listing pauses at this many missed keys, until they have been taken.
@@ -69,35 +69,42 @@ impl Comparison {
 }
 
 pub struct CheckedListing<'a> {
-    pub keys: KeyIterator<'a>,
+    keys: KeyIterator<'a>,
     has_ended: bool,
     /// `None` once the check has ended, or if `keys` is itself the object listing.
     objects: Option<KeyIterator<'a>>,
     /// An object that `keys` has yet to reach.
     ahead: Option<Key>,
     comparison: Comparison,
-    report: &'a Report,
+    doubts: Vec<Failure>,
 }
 
 impl<'a> CheckedListing<'a> {
-    pub fn new(listing: BucketListing<'a>, report: &'a Report) -> CheckedListing<'a> {
+    pub fn new(listing: BucketListing<'a>, is_trusted: bool) -> CheckedListing<'a> {
         let objects = BucketListing {
             has_versions: false,
             with_details: false,
             ..listing.clone()
         };
         CheckedListing {
-            objects: listing.has_versions.then(|| objects.keys()),
+            objects: (listing.has_versions && !is_trusted).then(|| objects.keys()),
             keys: listing.keys(),
             has_ended: false,
             ahead: None,
             comparison: Comparison::default(),
-            report,
+            doubts: Vec::new(),
         }
     }
 
     pub fn is_done(&self) -> bool {
         self.has_ended && self.objects.is_none()
+    }
+
+    /// The reasons why the finished listing may be incomplete.
+    pub fn into_doubts(mut self) -> Vec<Failure> {
+        let cut = self.keys.cut_after.as_deref().map(minio::cut_listing);
+        self.doubts.extend(cut);
+        self.doubts
     }
 
     /// The missed keys, each with its entry in the object listing.
@@ -154,27 +161,23 @@ impl<'a> CheckedListing<'a> {
     fn end_check(&mut self) {
         self.objects = None;
         if self.comparison.is_unsorted && self.comparison.pages > 1 {
-            self.report.advise(
-                "the source lists keys out of order; all current objects were found, but older versions and deleted keys may be missing",
-                "if you need them, see docs/guides/import.md#garage-and-seaweedfs before you retire the source",
-            );
+            let what = "the source lists keys out of order; all current objects were found, but older versions and deleted keys may be missing";
+            let fix = "if you need them, see docs/guides/import.md#garage-and-seaweedfs before you retire the source";
+            self.doubts.push(Failure::new(Exit::Failure, what).fix(fix));
         }
     }
 
-    /// The copying continues. Only a failure that another run can avoid fails the import.
+    /// The copying continues.
     fn abandon_check(&mut self, mut failure: Failure) {
         self.objects = None;
         failure.what = format!(
             "cannot list objects to check that none is missing: {}",
             failure.what
         );
-        if is_transient(&failure) {
-            self.report.failure("", at_source(failure));
-        } else {
-            let advice =
-                "grant s3:ListBucket at the source, or compare the buckets before you retire it";
-            self.report.advise(&failure.what, advice);
+        if failure.exit == Exit::Denied {
+            failure = failure.fix("grant s3:ListBucket at the source");
         }
+        self.doubts.push(at_source(failure));
     }
 }
 

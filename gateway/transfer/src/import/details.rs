@@ -9,7 +9,7 @@
 use http::header::EXPIRES;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use minikv_model::auth::canonical::query_pairs;
-use minikv_model::object::import::LOCK_ELEMENT;
+use minikv_model::object::import::{LOCK_ELEMENT, TTL_ELEMENT};
 use minikv_service::outbound::xml::Element;
 
 use super::attributes::{Attributes, TagSet};
@@ -23,6 +23,8 @@ pub struct Details {
     tags: TagSet,
     /// Whether the store lists both tags and locks. Older versions of MinIO and minikv do not.
     is_complete: bool,
+    /// `None` unless the store is minikv, and shows the version's metadata and tags.
+    pub has_ttl: Option<bool>,
 }
 
 impl Details {
@@ -49,6 +51,7 @@ impl Details {
             headers,
             tags,
             is_complete,
+            has_ttl: line.all(TTL_ELEMENT).next().map(|ttl| ttl.text != "0"),
         }))
     }
 
@@ -67,7 +70,10 @@ impl Details {
 pub(crate) struct ListingEvidence {
     /// MinIO omits tags that the access key may not read.
     pub source_shows_all_tags: bool,
+    pub source_has_no_lock: bool,
     pub destination_has_no_lock: bool,
+    /// No listing shows ACLs.
+    pub source_may_have_acls: bool,
 }
 
 impl ListingEvidence {
@@ -75,8 +81,10 @@ impl ListingEvidence {
         let (Some(theirs), Some(ours)) = (&version.details, &copy.details) else {
             return false;
         };
-        let is_all_shown = theirs.is_complete
-            && (self.source_shows_all_tags || !theirs.tags.is_empty())
+        let shows_tags = theirs.has_ttl.is_some();
+        let is_all_shown = !self.source_may_have_acls
+            && (theirs.is_complete || (shows_tags && self.source_has_no_lock))
+            && (shows_tags || self.source_shows_all_tags || !theirs.tags.is_empty())
             && (ours.is_complete || self.destination_has_no_lock);
         // MinIO does not list `Expires`. Only a write can change it: at the source, that gives the
         // version a new time, and at the destination, it removes the mark of the import.

@@ -21,15 +21,13 @@ use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata;
 use minikv_model::object::record::{ContentHeaders, header_text};
 use minikv_model::object::replica;
-use minikv_service::outbound::copy::{REDIRECT, STORAGE_CLASS, put};
+use minikv_service::outbound::copy::{ENCRYPTION, REDIRECT, STORAGE_CLASS, put};
 
 use super::plan::Dated;
 use super::transfer::length;
 
 pub(crate) const MTIME: &str = "x-amz-meta-mtime";
-pub const ENCRYPTION: &str = "x-amz-server-side-encryption";
 const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-algorithm";
-pub(crate) const TAG_COUNT: &str = "x-amz-tagging-count";
 const CHECKSUM: &str = "x-amz-checksum-";
 const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
 const STORED_ENCODING: &str = "x-goog-stored-content-encoding";

@@ -1,61 +1,107 @@
-//! Decides which versions of a key are missing, for an import that preserves their IDs. No I/O.
+//! Decides which versions of a key are missing, if each copy identifies its source. No I/O.
 //!
-//! A copy has the ID of its source. A null version is identified by its time and ETag instead.
+//! A preserved copy has the ID of its source, and any other copy records it. A null version is
+//! identified by its time and ETag instead.
 //!
 //! Always true: a version is copied only if it is newer than all that were copied before.
 //!
-//! Elsewhere: the same decision without IDs (`plan`).
+//! Elsewhere: the same decision for other copies (`plan`), copies whose source is gone (`deleted`).
 
 use std::collections::BTreeMap;
 
+use minikv_model::object::import_source::SourceBucket;
+
+use super::changes::pairs;
 use super::listing::Version;
 
 pub struct HistoryPlan<'a> {
-    /// The source's versions that the destination has, each with its copy.
+    /// The source's versions that the destination has, each with its copy, newest first.
     pub pairs: Vec<(&'a Version, &'a Version)>,
     /// The index of the first version to copy, counted from the oldest.
     pub first: usize,
+    /// How many of the versions before it the destination has.
+    pub present: usize,
     /// Whether copying would hide or replace a change made at the destination, or a newer import.
     pub has_conflict: bool,
-    /// Whether the destination's newest version will be one that the source has since deleted.
-    pub is_stale: bool,
 }
 
 impl<'a> HistoryPlan<'a> {
-    /// Both lists begin with the newest version.
-    pub fn new(source: &'a [Version], here: &'a [Version]) -> HistoryPlan<'a> {
-        let id = |version: &'a Version| (!version.is_null()).then_some(version.id.as_str());
-        let by_id: BTreeMap<_, _> = here.iter().map(|copy| (id(copy), copy)).collect();
-        let copy_of = |version: &'a Version| {
-            by_id
-                .get(&id(version))
-                .copied()
-                .filter(|copy| is_copy(version, copy))
-        };
+    fn new(source: &'a [Version], copy_of: impl Fn(&'a Version) -> Option<&'a Version>) -> Self {
         let missing = source
             .iter()
-            .take_while(|version| copy_of(version).is_none())
-            .count();
+            .take_while(|version| copy_of(version).is_none());
         let pairs: Vec<_> = source
             .iter()
             .filter_map(|version| Some((version, copy_of(version)?)))
             .collect();
+        HistoryPlan {
+            first: source.len() - missing.count(),
+            present: pairs.len(),
+            has_conflict: false,
+            pairs,
+        }
+    }
 
-        let is_newest_local = here
-            .first()
-            .is_some_and(|newest| newest.preserved_ms.is_none());
-        let new_null = source[..missing].iter().find(|version| version.is_null());
+    /// For an import that preserves IDs. Both lists begin with the newest version.
+    pub fn preserving(source: &'a [Version], here: &'a [Version]) -> HistoryPlan<'a> {
+        let id = |version: &'a Version| (!version.is_null()).then_some(version.id.as_str());
+        let by_id: BTreeMap<_, _> = here.iter().map(|copy| (id(copy), copy)).collect();
+        let mut plan = HistoryPlan::new(source, |version| {
+            let copy = by_id.get(&id(version)).copied();
+            copy.filter(|copy| is_copy(version, copy))
+        });
+        let missing = &source[..source.len() - plan.first];
+        // An import without --preserve gives its delete markers preserved IDs of their own.
+        let is_newest_local = here.first().is_some_and(|newest| {
+            let has_new_id =
+                newest.is_marker && newest.source.as_ref().is_some_and(|it| !it.id.is_empty());
+            newest.preserved_ms.is_none()
+                || (has_new_id && source.iter().all(|it| it.id != newest.id))
+        });
+        let new_null = missing.iter().find(|version| version.is_null());
         let loses_null = new_null
             .zip(by_id.get(&None))
             .is_some_and(|(new, old)| !may_replace(new, old));
-        HistoryPlan {
-            first: source.len() - missing,
-            has_conflict: missing > 0 && (is_newest_local || loses_null),
-            is_stale: missing == 0
-                && !is_newest_local
-                && pairs.first().map(|pair| pair.1) != here.first(),
-            pairs,
+        plan.has_conflict = !missing.is_empty() && (is_newest_local || loses_null);
+        plan
+    }
+
+    /// For an import that assigns new IDs. `None` unless the newest copy is recorded as from `bucket`.
+    pub fn recorded(
+        source: &'a [Version],
+        here: &'a [Version],
+        bucket: SourceBucket,
+    ) -> Option<HistoryPlan<'a>> {
+        if here.first()?.source.as_ref()?.bucket != bucket {
+            return None;
         }
+        let recorded = here.iter().rev().filter_map(|copy| {
+            let source = copy.source.as_ref()?;
+            Some(((source.id.clone(), source.write), copy))
+        });
+        let by_source: BTreeMap<_, _> = recorded.collect();
+        let copy_of = |version: &Version| {
+            let wanted = version.as_source(bucket);
+            by_source.get(&(wanted.id, wanted.write)).copied()
+        };
+        let mut plan = HistoryPlan::new(source, copy_of);
+        // Another tool, or an earlier release, may have copied the older versions.
+        let others = || here.iter().filter(|copy| copy.source.is_none());
+        if others().next().is_some() && plan.pairs.is_empty() {
+            return None;
+        }
+        let older = || {
+            source[source.len() - plan.first..]
+                .iter()
+                .filter(|it| copy_of(it).is_none())
+        };
+        let by_content = pairs(older(), others());
+        let markers = older()
+            .filter(|it| it.is_marker)
+            .zip(others().filter(|it| it.is_marker));
+        plan.present += by_content.len() + markers.count();
+        plan.pairs.extend(by_content);
+        Some(plan)
     }
 }
 
@@ -98,29 +144,25 @@ mod tests {
 
     #[test]
     fn preserving_import_copies_only_newer_versions_and_keeps_local_changes() {
-        for (source, here, first, has_conflict, is_stale) in [
-            ("1 a b", "", 0, false, false),
-            ("1 a b", "1 a", 2, false, false),
-            ("a b c", "b", 2, false, false),
-            ("c d", "a b", 0, false, false),
-            ("a 2", "1 a", 1, false, false),
-            ("a", "a x!", 1, false, false),
-            ("a b", "a#", 1, false, false),
-            ("a", "a b", 1, false, true),
-            ("a b", "a x!", 1, true, false),
-            ("2", "1!", 0, true, false),
-            ("2", "1#", 0, true, false),
-            ("2", "3", 0, true, false),
-            ("a 2", "1! a", 1, true, false),
+        for (source, here, first, has_conflict) in [
+            ("1 a b", "", 0, false),
+            ("1 a b", "1 a", 2, false),
+            ("a b c", "b", 2, false),
+            ("c d", "a b", 0, false),
+            ("a 2", "1 a", 1, false),
+            ("a", "a x!", 1, false),
+            ("a b", "a#", 1, false),
+            ("a", "a b", 1, false),
+            ("a b", "a x!", 1, true),
+            ("2", "1!", 0, true),
+            ("2", "1#", 0, true),
+            ("2", "3", 0, true),
+            ("a 2", "1! a", 1, true),
         ] {
             let lists = (versions(source), versions(here));
-            let plan = HistoryPlan::new(&lists.0, &lists.1);
-            let planned = (plan.first, plan.has_conflict, plan.is_stale);
-            assert_eq!(
-                planned,
-                (first, has_conflict, is_stale),
-                "{source} onto {here}"
-            );
+            let plan = HistoryPlan::preserving(&lists.0, &lists.1);
+            let planned = (plan.first, plan.has_conflict);
+            assert_eq!(planned, (first, has_conflict), "{source} onto {here}");
         }
     }
 }

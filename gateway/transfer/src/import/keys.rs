@@ -4,11 +4,14 @@
 
 use http::Method;
 use minikv_service::outbound::retry::Transient;
+use tokio::sync::Semaphore;
 
 use super::details::ListingEvidence;
 use super::history::HistoryPlan;
+use super::join::Entry;
 use super::listing::{BucketListing, Key, Version, VersionLookup};
 use super::plan::{self, ByDate, Dated, ImportPlan};
+use super::product::Product;
 use super::refresh::Refresh;
 use super::report::{Report, add};
 use super::transfer::{Copied, Current, VersionCopier, at_source, is_from_source, is_transient};
@@ -35,31 +38,70 @@ pub(crate) struct OneBucket<'a> {
     pub evidence: ListingEvidence,
     pub report: &'a Report,
     pub args: &'a ImportArgs,
+    pub product: Product,
+    /// Whether the destination bucket exists.
+    pub exists: bool,
+    /// Whether `--allow-expiry` applies, so that older versions may be missing.
+    pub may_expire: bool,
+    /// One permit for each key of any bucket that is being handled.
+    pub turns: &'a Semaphore,
 }
 
 impl OneBucket<'_> {
     /// A returned error ends the whole import. Errors that affect only this key are added to the
     /// report.
-    pub async fn copy(&self, key: Key, mut here: Vec<Version>) -> Result<(), Failure> {
+    pub async fn handle(&self, entry: Entry) -> Result<(), Failure> {
+        let _turn = self.turns.acquire().await;
+        let (key, here) = match entry {
+            Entry::Listed(key, here) => (key, here),
+            Entry::Missed(name, current) => match self.look_up_missed(name, current).await? {
+                Some(both) => both,
+                None => return Ok(()),
+            },
+        };
+        let is_copied = key.versions.is_empty() || self.copy(&key, here.clone()).await?;
+        let mut done = Ok(());
+        if is_copied {
+            done = Box::pin(self.handle_leftovers(&key, &here)).await;
+        }
+        if is_copied && done.is_ok() && self.may_have_ttl(&key, &here) {
+            done = Box::pin(self.copy_ttl(&key)).await.map_err(|mut failure| {
+                failure.what = format!("cannot copy its time to live (TTL): {}", failure.what);
+                failure
+            });
+        }
+        match done {
+            Err(failure) if is_transient(&failure) && !self.do_both_answer().await => {
+                return Err(failure);
+            }
+            Err(failure) => self.report.failure(&key.name, failure),
+            Ok(()) => {}
+        }
+        self.report.show_progress();
+        Ok(())
+    }
+
+    /// Returns `false` if the key was reported as failed or as a conflict.
+    async fn copy(&self, key: &Key, mut here: Vec<Version>) -> Result<bool, Failure> {
         add(&self.report.listed, key.versions.len() as u64);
         if !key.is_in_order() {
             let what = "its latest version is not listed first";
             self.report
                 .failure(&key.name, at_source(Failure::new(Exit::Failure, what)));
-            return Ok(());
+            return Ok(false);
         }
-        self.warn_of_listed(&key);
+        self.warn_of_listed(key);
         let (mut backoff, mut conflicts, mut counted) = (self.transfer.source.backoff(), 0, None);
         loop {
             if !self.args.preserve {
-                // Without --preserve, every copy is recognized by its content and `mtime`.
+                // Without --preserve, a copy is recognized by its record, or its content and `mtime`.
                 for copy in &mut here {
                     copy.preserved_ms = None;
                 }
             }
             let before = counted;
-            let failure = match self.try_copy(&key, &here, &mut counted).await {
-                Ok(()) => break,
+            let failure = match self.try_copy(key, &here, &mut counted).await {
+                Ok(()) => return Ok(counted.is_some()),
                 Err(failure) if blocks_all_keys(&failure) => {
                     let fix =
                         "resolve this, and run the same command again to copy what is missing";
@@ -80,14 +122,12 @@ impl OneBucket<'_> {
                 _ if is_transient(&failure) && !self.do_both_answer().await => return Err(failure),
                 _ => {
                     self.report.failure(&key.name, failure);
-                    break;
+                    return Ok(false);
                 }
             }
             // The last write may have succeeded even though its response was lost.
             here = self.versions_here(&key.name).await?;
         }
-        self.report.show_progress();
-        Ok(())
     }
 
     async fn versions_here(&self, key: &str) -> Result<Vec<Version>, Failure> {
@@ -96,28 +136,27 @@ impl OneBucket<'_> {
         VersionLookup::new(listing).versions(key).await
     }
 
-    /// Like `copy`, for a key that the version listing has omitted. `current` is from the object listing.
-    pub(crate) async fn copy_missed(
+    /// Both sides of a key that the version listing has omitted. `current` is from the object listing.
+    async fn look_up_missed(
         &self,
         name: String,
         current: Version,
-        has_bucket: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<(Key, Vec<Version>)>, Failure> {
         let versions = match self.missed_versions(&name, current).await {
-            Ok(versions) if versions.is_empty() => return Ok(()),
+            Ok(versions) if versions.is_empty() => return Ok(None),
             Ok(versions) => versions,
             Err(failure) if is_transient(&failure) => return Err(at_source(failure)),
             Err(failure) => {
                 self.report.failure(&name, at_source(failure));
-                return Ok(());
+                return Ok(None);
             }
         };
-        let here = if has_bucket {
+        let here = if self.exists {
             self.versions_here(&name).await?
         } else {
             Vec::new()
         };
-        self.copy(Key { name, versions }, here).await
+        Ok(Some((Key { name, versions }, here)))
     }
 
     /// Empty if the key has been deleted.
@@ -139,7 +178,7 @@ impl OneBucket<'_> {
         Ok(vec![current])
     }
 
-    fn warn_of_listed(&self, key: &Key) {
+    pub fn warn_of_listed(&self, key: &Key) {
         if key.versions.first().is_some_and(|newest| !newest.is_latest) {
             self.report.advise(
                 &format!("the source does not list the latest version of {}, so the previous one takes its place", key.name),
@@ -184,11 +223,15 @@ impl OneBucket<'_> {
     ) -> Result<(), Failure> {
         let report = self.report;
         let all = key.versions.len();
-        let resume = if self.args.preserve {
-            self.compare_by_id(key, here, counted.is_none()).await?
-        } else {
-            self.compare_by_content(key, here, counted.is_none())
-                .await?
+        let resume = match self.history(key, here) {
+            Some(plan) => {
+                self.compare_by_id(key, here, plan, counted.is_none())
+                    .await?
+            }
+            None => {
+                self.compare_by_content(key, here, counted.is_none())
+                    .await?
+            }
         };
         let Some(Resume { first, present }) = resume else {
             return Ok(());
@@ -198,7 +241,7 @@ impl OneBucket<'_> {
                 add(&report.present, present as u64);
                 // These older versions expired or were deleted at the destination, or were rejected
                 // in an earlier import. They cannot be inserted before newer versions.
-                report.note_older_missing(&key.name, (first - present) as u64);
+                report.older_missing(&key.name, (first - present) as u64, self.may_expire);
             }
             // These versions were written by the previous attempt, whose response was lost.
             Some(counted) => add(&report.copied, first.saturating_sub(counted) as u64),
@@ -294,43 +337,45 @@ impl OneBucket<'_> {
         }
     }
 
+    /// `None` if the copies do not identify their source.
+    pub fn history<'v>(&self, key: &'v Key, here: &'v [Version]) -> Option<HistoryPlan<'v>> {
+        if self.args.preserve {
+            return Some(HistoryPlan::preserving(&key.versions, here));
+        }
+        HistoryPlan::recorded(&key.versions, here, self.transfer.origin)
+    }
+
     /// Updates the versions that were already copied. `None` if the key was reported as kept.
     async fn compare_by_id(
         &self,
         key: &Key,
         here: &[Version],
+        plan: HistoryPlan<'_>,
         is_first_attempt: bool,
     ) -> Result<Option<Resume>, Failure> {
-        let plan = HistoryPlan::new(&key.versions, here);
         if plan.has_conflict && !self.args.overwrite {
             self.report.kept(&key.name);
             return Ok(None);
         }
-        if is_first_attempt {
-            let objects = plan
-                .pairs
-                .iter()
-                .copied()
-                .filter(|(version, _)| !version.is_marker);
-            self.refresh().in_place(&key.name, here, objects).await?;
-            if let Some(newest) = here.first().filter(|_| plan.is_stale) {
-                let text = format!(
-                    "the newest version of {}, {}, has been deleted at the source",
-                    key.name, newest.id
-                );
-                self.report.advise(
-                    &text,
-                    "delete that version at the destination too; an import deletes nothing",
-                );
-            }
+        let (mut first, mut present, refresh) = (plan.first, plan.present, self.refresh());
+        let objects = plan.pairs.iter().filter(|(version, _)| !version.is_marker);
+        let mut objects = objects.copied().peekable();
+        // A copy with a new ID can be replaced if it is the newest on both sides.
+        let is_replaceable = |(version, copy): &(&Version, &Version)| {
+            !self.args.preserve && **version == key.versions[0] && **copy == here[0]
+        };
+        if let Some(pair) = objects.next_if(is_replaceable)
+            && refresh.is_outdated(&key.name, pair).await?
+        {
+            (first, present) = (first - 1, present - 1);
         }
-        Ok(Some(Resume {
-            first: plan.first,
-            present: plan.pairs.len(),
-        }))
+        if is_first_attempt {
+            refresh.in_place(&key.name, here, objects).await?;
+        }
+        Ok(Some(Resume { first, present }))
     }
 
-    /// Like `compare_by_id`, for copies with new IDs.
+    /// Like `compare_by_id`, for copies that do not identify their source.
     async fn compare_by_content(
         &self,
         key: &Key,

@@ -11,6 +11,8 @@ use http::Method;
 use minikv_model::object::dates;
 use minikv_model::object::etag::unquoted;
 use minikv_model::object::import::{self, ImportRequest};
+use minikv_model::object::import_source::{self, ImportSource, SourceBucket};
+use minikv_service::kv::headers::DETAILS;
 use minikv_service::outbound::xml::{Element, url_decoded};
 
 use super::details::Details;
@@ -32,12 +34,30 @@ pub struct Version {
     pub preserved_ms: Option<u64>,
     /// At the destination: whether an import set the current tags.
     pub has_imported_tags: bool,
+    /// At the destination: where it came from, if an import has recorded that.
+    pub source: Option<ImportSource>,
     pub details: Option<Box<Details>>,
 }
 
 impl Version {
     pub fn is_null(&self) -> bool {
         ["", "null"].contains(&self.id.as_str())
+    }
+
+    /// What a copy of this version records about it.
+    pub fn as_source(&self, bucket: SourceBucket) -> ImportSource {
+        let id = (!self.is_null()).then_some(self.id.as_str());
+        ImportSource::new(bucket, id, self.modified_ms, &self.etag)
+    }
+
+    pub fn is_recorded_copy_of(&self, version: &Version) -> bool {
+        let source = self.source.as_ref();
+        source.is_some_and(|source| *source == version.as_source(source.bucket))
+    }
+
+    /// Whether the listing shows a time to live. `None` if it would not show one.
+    pub fn has_ttl(&self) -> Option<bool> {
+        self.details.as_ref()?.has_ttl
     }
 }
 
@@ -113,7 +133,7 @@ impl BucketListing<'_> {
             false => call.query("list-type", "2"),
         };
         if with_details {
-            call = call.query("metadata", "true");
+            call = call.query("metadata", "true").header(DETAILS, "true");
         }
         if self.with_imports {
             call = call.header(import::HEADER, ImportRequest::Copy.to_string());
@@ -184,6 +204,11 @@ impl VersionPage {
                 modified_ms: dates::parse_rfc3339(line.text_of("LastModified")).unwrap_or_default(),
                 preserved_ms: dates::parse_rfc3339(line.text_of(import::TIME_ELEMENT)),
                 has_imported_tags: line.text_of(import::TAGS_ELEMENT) == "true",
+                source: if is_marker {
+                    ImportSource::from_marker_id(line.text_of("VersionId"))
+                } else {
+                    ImportSource::parse(line.text_of(import_source::ELEMENT))
+                },
                 details: Details::parse(line),
             };
             Some((name(line.text_of("Key")), version))

@@ -1,12 +1,10 @@
-//! Recognizes MinIO as the source, and finds out what its listings omit.
+//! Finds out what the listings of MinIO omit.
 
 use http::Method;
 use serde_json::Value;
 
-use super::headers;
 use super::report::Report;
-use super::settings::{Buckets, get, parsed};
-use super::transfer::{at_source, is_transient};
+use super::settings::{Buckets, get};
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::output::Output;
 use minikv_client::{CliClient, ClientCall};
@@ -16,26 +14,6 @@ const AWAIT_REPLICATION: &str =
 
 pub(crate) fn admin_call(name: &str) -> ClientCall {
     ClientCall::new(Method::GET).path(&format!("/minio/admin/v3/{name}"))
-}
-
-pub async fn is_source(buckets: &Buckets<'_>) -> Result<bool, Failure> {
-    let call = ClientCall::new(Method::GET)
-        .bucket(buckets.from)
-        .query("prefix", buckets.prefix)
-        .query("max-keys", "1");
-    let (head, body) = match buckets.source.send(call).await {
-        Ok(response) => response,
-        Err(failure) if is_transient(&failure) => return Err(at_source(failure)),
-        // If the bucket cannot be listed at all, copying it reports that.
-        Err(_) => return Ok(false),
-    };
-    // A proxy may replace the `Server` header.
-    let page = parsed(&body).unwrap_or_default();
-    let mut owners = page.all("Contents").flat_map(|line| line.all("Owner"));
-    Ok(
-        headers::text(&head, "server").is_some_and(|server| server.starts_with("MinIO"))
-            || owners.any(|owner| owner.text_of("DisplayName") == "minio"),
-    )
 }
 
 /// No listing reveals whether there are such objects, not even one with the prefix `a/`.

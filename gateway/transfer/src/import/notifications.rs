@@ -7,21 +7,28 @@ use std::collections::BTreeSet;
 use minikv_model::object::minio_event::is_sent;
 use minikv_service::outbound::xml::{Element, escaped};
 
+use super::documents::parsed;
 use super::report::Report;
-use super::settings::{Buckets, Setting, parsed};
+use super::settings::{Buckets, NOTIFICATIONS, Sides, Wanted};
 use minikv_client::exit::Failure;
 
-const NOTIFICATIONS: Setting = ("notifications", "notification");
-
 impl Buckets<'_> {
-    pub(super) async fn copy_notifications(&self, report: &Report) -> Result<(), Failure> {
+    /// `None` if there is nothing to copy or remove.
+    pub(super) async fn read_notifications(
+        &self,
+        report: &Report,
+    ) -> Result<Option<Sides>, Failure> {
+        if !self.with_settings {
+            return Ok(None);
+        }
         let (name, resource) = NOTIFICATIONS;
-        let Some(document) = self.read_to_copy(NOTIFICATIONS, report).await? else {
-            return Ok(());
+        let mut sides = self.read_both(NOTIFICATIONS, report).await?;
+        let Some(document) = sides.wanted() else {
+            return Ok(Some(sides));
         };
-        let Some(theirs) = parsed(&document).as_ref().map(NotificationRules::new) else {
+        let Some(theirs) = parsed(document).as_ref().map(NotificationRules::new) else {
             report.setting(name, "the source returned malformed XML");
-            return Ok(());
+            return Ok(None);
         };
         for why in &theirs.skipped {
             report.setting(name, why);
@@ -32,21 +39,27 @@ impl Buckets<'_> {
                 "check that no consumer depends on these events",
             );
         }
-        let ours = self.at_destination(resource).await?.unwrap_or_default();
-        let ours = NotificationRules::new(&parsed(&ours).unwrap_or_default());
-        if !ours.are_all_in(&theirs) {
-            report.only_at_destination("some rules for notifications");
+        let document = sides.ours.clone().unwrap_or_default();
+        let ours = NotificationRules::new(&parsed(&document).unwrap_or_default());
+        if !self.has_written(resource, &document) {
+            if !ours.are_all_in(&theirs) {
+                report.only_at_destination("some rules for notifications");
+            }
+            if theirs.are_all_in(&ours) {
+                return Ok(None);
+            }
         }
-        if theirs.are_all_in(&ours) {
-            return Ok(());
-        }
-        self.copy(NOTIFICATIONS, theirs.document().into(), report)
-            .await
+        sides.theirs = if theirs.rules.is_empty() {
+            Wanted::Unset
+        } else {
+            Wanted::Set(theirs.document().into())
+        };
+        Ok(Some(sides))
     }
 }
 
 #[derive(Default)]
-struct NotificationRules {
+pub struct NotificationRules {
     /// Each rule's ID, and the rest of it as normalized XML.
     rules: Vec<(String, String)>,
     /// Why other rules were left out.
@@ -81,7 +94,7 @@ fn filter_of(rule: &Element) -> String {
 }
 
 impl NotificationRules {
-    fn new(document: &Element) -> NotificationRules {
+    pub fn new(document: &Element) -> NotificationRules {
         let mut found = NotificationRules::default();
         for rule in &document.children {
             let arn = rule.text_of("Queue");
@@ -112,6 +125,11 @@ impl NotificationRules {
         self.rules
             .iter()
             .all(|(_, rule)| other.rules.iter().any(|(_, known)| known == rule))
+    }
+
+    pub fn canonical(&self) -> String {
+        let rules = BTreeSet::from_iter(self.rules.iter().map(|(_, rule)| rule.as_str()));
+        Vec::from_iter(rules).join("\n")
     }
 
     fn document(&self) -> String {

@@ -7,17 +7,17 @@ use http::HeaderMap;
 use minikv_service::outbound::copy::STORAGE_CLASS;
 use minikv_service::outbound::xml::Element;
 
+use super::documents::{is_same, parsed};
 use super::headers;
 use super::report::Report;
-use super::settings::{Buckets, Setting, get, is_same, parsed};
+use super::settings::{Buckets, Setting, get};
 use super::transfer::{is_known_checksum, is_transient};
 use minikv_client::exit::Failure;
 
 pub const CHECK: &str = "check that no application depends on this before you switch over";
 
 /// Each setting, with texts that its document contains only if it has an effect.
-const SETTINGS: [(Setting, &[&str]); 8] = [
-    (("public access block", "publicAccessBlock"), &[">true<"]),
+const SETTINGS: [(Setting, &[&str]); 7] = [
     (
         (
             "object ownership, with the ACLs that it enables",

@@ -191,6 +191,7 @@ impl VersionCopier<'_> {
             .remote
             .complete::<ClientCall>(&parts)
             .header(import::HEADER, &upload.import_header);
+        let complete = self.naming_source(complete, imported.version);
         let answer = self.here.send_xml(conditions(complete, current)).await?;
         expect(&answer, "CompleteMultipartUploadResult")?;
         Ok(Copied::Object {

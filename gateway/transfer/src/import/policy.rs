@@ -36,10 +36,12 @@ pub fn standard(document: Bytes) -> Bytes {
     Value::Object(policy).to_string().into()
 }
 
-/// Whether both are JSON and mean the same.
-pub fn is_same(one: &[u8], other: &[u8]) -> bool {
-    let read = |text: &[u8]| serde_json::from_slice(text).ok().map(normalized);
-    read(one).is_some_and(|one| Some(one) == read(other))
+/// A text that is equal for policies that mean the same.
+pub fn canonical(document: &[u8]) -> String {
+    match serde_json::from_slice(document) {
+        Ok(policy) => normalized(policy).to_string(),
+        Err(_) => String::from_utf8_lossy(document).into_owned(),
+    }
 }
 
 /// Lists in a policy are unordered, and a single value equals a one-element list.
@@ -78,7 +80,7 @@ fn field((name, value): (String, Value)) -> Option<(String, Value)> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::import::documents::is_same;
 
     #[test]
     fn policy_equals_the_form_in_which_minio_returns_it() {

@@ -10,12 +10,11 @@ use http::{HeaderMap, Method};
 use minikv_base::env::clock;
 use minikv_base::env::task::read_ahead_unordered;
 use minikv_model::object::import::{self, ImportRequest};
-use minikv_service::outbound::copy::{legal_hold_xml, retention_xml, tagging_xml};
+use minikv_service::outbound::copy::{TAG_COUNT, legal_hold_xml, retention_xml, tagging_xml};
 
 use super::attributes::{Attribute, Attributes, tag_set};
 use super::changes::{Compared, Update, pairs};
 use super::details::ListingEvidence;
-use super::headers::TAG_COUNT;
 use super::listing::{BucketListing, Key, Version};
 use super::report::{Report, add};
 use super::transfer::{ImportedVersion, VersionCopier, at_source, is_transient};
@@ -61,6 +60,15 @@ impl Refresh<'_> {
         })
     }
 
+    /// Like `newest`, for a known pair. Returns whether the version must be copied again.
+    pub async fn is_outdated(
+        &self,
+        key: &str,
+        pair: (&Version, &Version),
+    ) -> Result<bool, Failure> {
+        Ok(self.reported(key, &[], pair, true).await? == Outcome::CopyAgain)
+    }
+
     /// Compares the already copied versions that `newest` does not cover. `present` is the number
     /// of copied versions, counted from the oldest. `is_replaced` is true if `newest` found the
     /// destination's newest version to be outdated.
@@ -84,15 +92,7 @@ impl Refresh<'_> {
         here: &[Version],
         pairs: impl IntoIterator<Item = (&Version, &Version)>,
     ) -> Result<(), Failure> {
-        let compared = stream::iter(pairs).map(|pair| {
-            // A preserved ID identifies the copy, so there are no other candidates.
-            let here = if self.transfer.preserves {
-                std::slice::from_ref(pair.1)
-            } else {
-                here
-            };
-            self.reported(key, here, pair, false)
-        });
+        let compared = stream::iter(pairs).map(|pair| self.reported(key, here, pair, false));
         read_ahead_unordered(compared, PARALLEL_VERSIONS, |compared| {
             compared.map_ok(drop).try_collect()
         })
@@ -111,6 +111,12 @@ impl Refresh<'_> {
         if self.is_unchanged(key, pair).await {
             return Ok(Outcome::Done);
         }
+        // If the copy identifies its source, there are no other candidates.
+        let here = if self.transfer.preserves || pair.1.is_recorded_copy_of(pair.0) {
+            std::slice::from_ref(pair.1)
+        } else {
+            here
+        };
         match Box::pin(self.compare(key, here, pair, is_newest)).await {
             Err(failure) if self.source.was_deleted(key, pair.0, &failure).await => {
                 Ok(Outcome::Done)
@@ -266,7 +272,7 @@ fn newest_pair<'a>(
 }
 
 /// Sends a HEAD request. Returns `None` if the version was deleted after it was listed.
-async fn head(client: &CliClient, call: ClientCall) -> Result<Option<HeaderMap>, Failure> {
+pub async fn head(client: &CliClient, call: ClientCall) -> Result<Option<HeaderMap>, Failure> {
     match client.send(call).await {
         Ok((headers, _)) => Ok(Some(headers)),
         Err(failure) if failure.exit == Exit::NotFound => Ok(None),

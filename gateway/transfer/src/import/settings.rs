@@ -1,30 +1,37 @@
 //! Copies a bucket's settings, some before the first object and some after the last.
 //!
 //! ```text
-//!   before   tags, CORS rules, default encryption, website
+//!   before   public access block, tags, CORS rules, default encryption, website
 //!   after    default retention, lifecycle rules, notifications, policy
 //! ```
 //! If applied earlier, default retention would lock objects that are not locked at the source, and
 //! lifecycle rules would delete versions while others are still missing. Notification rules would
 //! report every copied object as a new one.
 //!
-//! Always true:
-//! * a setting that the destination bucket already has is left unchanged;
-//! * a setting that the source has and the destination does not is reported;
-//! * a setting that an earlier import may have copied, and that the source lacks, causes a warning.
+//! With each setting, an import stores a digest of its document in the destination bucket. A later
+//! import recognizes its own settings by it.
 //!
-//! Elsewhere: the bucket itself, its versioning and object lock (`bucket`).
+//! Always true:
+//! * a setting that an import did not write, or that was changed since, is left unchanged;
+//! * a setting is removed only if `--delete` is given;
+//! * a setting that differs afterward is reported.
+//!
+//! Elsewhere: the bucket itself, its versioning and object lock (`bucket`), public access (`access`).
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures::future::{try_join, try_join_all};
 use http::Method;
-use minikv_model::object::name::without_tenant;
-use minikv_service::outbound::xml::Element;
+use minikv_model::object::import::{SETTINGS_HEADER, setting_digests};
+use minikv_model::object::import_source::SourceBucket;
+use minikv_service::kv::headers::DETAILS;
 
+use super::documents::{canonical, is_same, is_set, parsed, with_filters};
+use super::headers;
 use super::report::Report;
 use super::transfer::{at_source, is_transient};
-use super::{omissions, policy};
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::{CliClient, ClientCall};
 
@@ -37,10 +44,10 @@ const BEFORE: [Setting; 4] = [
     ("default encryption", "encryption"),
     ("website", "website"),
 ];
-pub(super) const LIFECYCLE: Setting = ("lifecycle rules", "lifecycle");
+const LIFECYCLE: Setting = ("lifecycle rules", "lifecycle");
 pub(super) const LOCK: Setting = ("default retention", "object-lock");
-pub(super) const POLICY: Setting = ("policy", "policy");
-const ACL: Setting = ("public access", "acl");
+pub(super) const BLOCK: Setting = ("public access block", "publicAccessBlock");
+pub(super) const NOTIFICATIONS: Setting = ("notifications", "notification");
 /// Settings that are never copied, each with advice.
 const NEVER: [(Setting, &str); 2] = [
     (
@@ -52,6 +59,7 @@ const NEVER: [(Setting, &str); 2] = [
         "choose a log bucket at the destination: aws s3api put-bucket-logging",
     ),
 ];
+pub(super) const LOCK_WITHOUT_RULE: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
 
 /// Both buckets of a copy.
 pub struct Buckets<'a> {
@@ -59,181 +67,277 @@ pub struct Buckets<'a> {
     pub here: &'a CliClient,
     pub from: &'a str,
     pub into: &'a str,
+    pub origin: SourceBucket,
     pub is_dry_run: bool,
     pub with_settings: bool,
+    pub deletes: bool,
     /// Preserved versions can be written while versioning is suspended.
     pub preserves: bool,
     /// The prefix of the keys to copy.
     pub prefix: &'a str,
+    /// The digest of each setting that an import has written, by sub-resource.
+    pub written: RefCell<BTreeMap<String, String>>,
+}
+
+/// A setting at the source.
+#[derive(Clone, PartialEq)]
+pub(super) enum Wanted {
+    Set(Bytes),
+    Unset,
+    /// It cannot be read or copied, which has been reported.
+    Unknown,
+}
+
+/// A setting on both sides.
+#[derive(Clone)]
+pub(super) struct Sides {
+    pub setting: Setting,
+    pub theirs: Wanted,
+    pub ours: Option<Bytes>,
+}
+
+impl Sides {
+    pub fn wanted(&self) -> Option<&Bytes> {
+        match &self.theirs {
+            Wanted::Set(document) => Some(document),
+            Wanted::Unset | Wanted::Unknown => None,
+        }
+    }
+
+    pub fn are_equal(&self) -> bool {
+        match (&self.theirs, &self.ours) {
+            (Wanted::Set(theirs), Some(ours)) => is_same(theirs, ours),
+            (theirs, ours) => *theirs == Wanted::Unset && ours.is_none(),
+        }
+    }
 }
 
 impl Buckets<'_> {
     /// Copies the settings that cannot harm the objects copied afterward.
     pub(super) async fn copy_early_settings(&self, report: &Report) -> Result<(), Failure> {
-        for setting in BEFORE {
-            if let Some(document) = self.read_to_copy(setting, report).await? {
-                self.copy(setting, document, report).await?;
-            }
-        }
-        for (setting, why) in NEVER {
-            if self.at_source(setting, report).await?.is_some() {
+        let early = try_join_all(BEFORE.map(|setting| self.read_both(setting, report)));
+        let never = try_join_all(NEVER.map(async |(setting, why)| {
+            let read = get(self.source, self.from, setting.1).await;
+            if let Wanted::Set(_) = wanted(setting, read, Some(report))? {
                 report.setting(setting.0, why);
             }
+            Ok(())
+        }));
+        let others = try_join(never, self.warn_of_omitted_settings(report));
+        for mut sides in try_join(early, others).await?.0 {
+            self.follow(&mut sides, report).await?;
         }
-        let acl = self.at_source(ACL, report).await?;
-        if acl.as_deref().is_some_and(is_public) {
-            report.setting(
-                ACL.0,
-                "use a bucket policy to make the bucket public: aws s3api put-bucket-policy",
-            );
-        } else if acl.is_some_and(|acl| is_shared(&acl)) {
-            report.advise(
-                "not copied: the bucket ACL's grants to other accounts",
-                omissions::CHECK,
-            );
-        }
-        self.warn_of_omitted_settings(report).await
+        Ok(())
     }
 
     /// Copies the settings that must wait until after the last object.
     pub(super) async fn copy_late_settings(
         &self,
-        lock: Option<Bytes>,
+        lock: &Wanted,
         report: &Report,
     ) -> Result<(), Failure> {
-        if let Some(lock) = lock.filter(|lock| has_rule(lock)) {
-            self.copy(LOCK, lock, report).await?;
+        let late = try_join(self.read_both(LIFECYCLE, report), self.read_access(report));
+        let ((mut lifecycle, access), notifications) =
+            try_join(late, self.read_notifications(report)).await?;
+        if let Wanted::Set(rules) = &mut lifecycle.theirs {
+            *rules = with_filters(rules.clone());
         }
-        if let Some(rules) = self.read_to_copy(LIFECYCLE, report).await? {
-            self.copy(LIFECYCLE, rules, report).await?;
+        if self.with_settings {
+            self.follow_lock(lock, report).await?;
         }
-        self.copy_notifications(report).await?;
+        for mut sides in [lifecycle].into_iter().chain(notifications) {
+            self.follow(&mut sides, report).await?;
+        }
         // Copy the policy last, because it might deny writes.
-        match self.read_to_copy(POLICY, report).await? {
-            Some(_) if self.from != without_tenant(self.into) => {
-                let why = format!(
-                    "it refers to bucket {}; put it at the destination with the new bucket name",
-                    self.from
-                );
-                report.setting(POLICY.0, why);
-            }
-            Some(document) => {
-                if let Some(warning) = policy::warning(&document, self.from) {
-                    report.advise(&warning, policy::REVIEW);
-                }
-                self.copy(POLICY, policy::standard(document), report)
-                    .await?
-            }
-            None => {}
-        }
-        Ok(())
+        self.copy_access(access, report).await.map(drop)
     }
 
-    /// The document of a setting; `None` if it is not set.
-    async fn at_source(&self, setting: Setting, report: &Report) -> Result<Option<Bytes>, Failure> {
-        document_of(
-            setting,
-            get(self.source, self.from, setting.1).await,
-            report,
-        )
+    /// Returns whether the destination has a default retention afterward.
+    pub(super) async fn follow_lock(
+        &self,
+        lock: &Wanted,
+        report: &Report,
+    ) -> Result<bool, Failure> {
+        let ours = get(self.here, self.into, LOCK.1).await;
+        let mut sides = self.sides(LOCK, lock.clone(), ours, report)?;
+        self.follow(&mut sides, report).await?;
+        Ok(sides.ours.is_some())
     }
 
-    /// Like `at_source`, and warns if only the destination has the setting.
-    pub(super) async fn read_to_copy(
+    pub(super) async fn read_both(
         &self,
         setting: Setting,
         report: &Report,
-    ) -> Result<Option<Bytes>, Failure> {
-        let read = get(self.source, self.from, setting.1).await;
-        self.warn_if_removed(setting, &read, report).await?;
-        document_of(setting, read, report)
-    }
-
-    /// `read` is the source's response to the request for the setting.
-    pub(super) async fn warn_if_removed(
-        &self,
-        (name, resource): Setting,
-        read: &Result<Bytes, Failure>,
-        report: &Report,
-    ) -> Result<(), Failure> {
-        let is_unset = match read {
-            Ok(document) => !is_set(resource, document),
-            Err(failure) => failure.exit == Exit::NotFound,
-        };
-        if is_unset && self.at_destination(resource).await?.is_some() {
-            report.only_at_destination(name);
-        }
-        Ok(())
-    }
-
-    /// The destination's document, for a warning. `None` if it is not set, or not available to this key.
-    pub(super) async fn at_destination(&self, resource: &str) -> Result<Option<Bytes>, Failure> {
-        match get(self.here, self.into, resource).await {
-            Ok(document) => Ok(Some(document).filter(|document| is_set(resource, document))),
-            Err(failure)
-                if failure.exit == Exit::NotFound
-                    || is_denied(&failure)
-                    || is_not_offered(&failure) =>
-            {
-                Ok(None)
-            }
-            Err(failure) => Err(failure),
-        }
-    }
-
-    pub(super) async fn copy(
-        &self,
-        setting: Setting,
-        theirs: Bytes,
-        report: &Report,
-    ) -> Result<(), Failure> {
+    ) -> Result<Sides, Failure> {
         let (name, resource) = setting;
-        if self.is_dry_run {
-            if self
-                .at_destination(resource)
-                .await?
-                .is_some_and(|ours| !is_same(&ours, &theirs))
-            {
-                report.advise(
-                    &format!("the destination keeps its own {name}"),
-                    "to copy the source's setting, remove the destination's",
+        let (read, ours) = futures::join!(
+            get(self.source, self.from, resource),
+            get(self.here, self.into, resource)
+        );
+        let doubt = read
+            .as_ref()
+            .err()
+            .filter(|failure| !says_unset(failure))
+            .cloned();
+        // `access` reports an unreadable block where it matters.
+        let is_required = self.with_settings && setting != BLOCK;
+        let theirs = wanted(setting, read, is_required.then_some(report))?;
+        let mut sides = self.sides(setting, theirs, ours, report)?;
+        // The source has had this setting, so a vague refusal does not show that it was removed.
+        if let (Some(doubt), Wanted::Unset, Some(ours)) = (doubt, &sides.theirs, &sides.ours)
+            && self.has_written(resource, ours)
+        {
+            report.setting(name, format!("the source returned: {}", doubt.what));
+            sides.theirs = Wanted::Unknown;
+        }
+        Ok(sides)
+    }
+
+    /// `ours` is the destination's response.
+    fn sides(
+        &self,
+        setting: Setting,
+        mut theirs: Wanted,
+        ours: Result<Bytes, Failure>,
+        report: &Report,
+    ) -> Result<Sides, Failure> {
+        if let Some(denied) = ours.as_ref().err().filter(|failure| is_denied(failure)) {
+            if self.with_settings && matches!(theirs, Wanted::Set(_)) {
+                report.setting(
+                    setting.0,
+                    format!("the destination returned: {}", denied.what),
                 );
             }
+            theirs = Wanted::Unknown;
+        }
+        let ours = if_set(setting.1, ours)?;
+        Ok(Sides {
+            setting,
+            theirs,
+            ours,
+        })
+    }
+
+    /// The destination's document. `None` if it is not set, or not available to this key.
+    pub(super) async fn at_destination(&self, resource: &str) -> Result<Option<Bytes>, Failure> {
+        if_set(resource, get(self.here, self.into, resource).await)
+    }
+
+    /// Gives the destination the source's setting, or reports why not. A dry run changes only `sides`.
+    pub(super) async fn follow(&self, sides: &mut Sides, report: &Report) -> Result<(), Failure> {
+        let (name, resource) = sides.setting;
+        if sides.theirs == Wanted::Unknown || sides.are_equal() {
             return Ok(());
         }
-        match get(self.here, self.into, resource).await {
-            Ok(ours) if is_same(&ours, &theirs) => return Ok(()),
-            Ok(ours) if is_set(resource, &ours) => {
+        let wanted = sides.wanted().cloned();
+        let is_imported = (sides.ours.as_ref()).map(|ours| self.has_written(resource, ours));
+        match (&wanted, is_imported) {
+            (None, Some(false)) => report.only_at_destination(name),
+            (None, _) if !self.deletes => report.leftover_setting(name),
+            (Some(_), Some(true)) if !self.with_settings => {
+                report.setting(name, "it has changed at the source since it was imported");
+            }
+            (Some(_), _) if !self.with_settings => {}
+            (Some(_), Some(false)) => {
                 report.setting(name, "the destination bucket already has its own");
-                return Ok(());
             }
-            Ok(_) => {}
-            Err(failure) if failure.exit == Exit::NotFound => {}
-            Err(failure) => return Err(failure),
+            _ => match self.write(resource, wanted.clone()).await {
+                Ok(()) => {
+                    if wanted.is_none() {
+                        report.deleted_settings.borrow_mut().push(name);
+                    }
+                    sides.ours = wanted;
+                }
+                Err(failure) if is_transient(&failure) => return Err(failure),
+                Err(failure) => report.setting(name, failure.what),
+            },
         }
-        match put(self.here, self.into, resource, theirs).await {
-            Err(failure) if failure.exit == Exit::Failure => {
-                report.setting(name, failure.what);
-                Ok(())
-            }
-            done => done,
+        Ok(())
+    }
+
+    /// Reads which settings earlier imports have written.
+    pub(super) async fn read_written(&self) -> Result<(), Failure> {
+        let call = ClientCall::new(Method::HEAD).bucket(self.into);
+        let (head, _) = self.here.send(call.header(DETAILS, "true")).await?;
+        let record = headers::text(&head, SETTINGS_HEADER).unwrap_or_default();
+        let entries = setting_digests(record)
+            .map(|(resource, digest)| (resource.to_owned(), digest.to_owned()));
+        self.written.replace(entries.collect());
+        Ok(())
+    }
+
+    fn digest(&self, document: &[u8]) -> String {
+        format!("{:08x}", self.origin.digest(&canonical(document)))
+    }
+
+    /// Whether an import from this source has written the destination's `document`.
+    pub(super) fn has_written(&self, resource: &str, document: &[u8]) -> bool {
+        self.written.borrow().get(resource) == Some(&self.digest(document))
+    }
+
+    /// Sets or removes a setting, and records that.
+    pub(super) async fn write(&self, resource: &str, new: Option<Bytes>) -> Result<(), Failure> {
+        let new = new.or(match resource {
+            _ if resource == LOCK.1 => Some(LOCK_WITHOUT_RULE.into()),
+            _ if resource == NOTIFICATIONS.1 => Some("<NotificationConfiguration/>".into()),
+            _ => None,
+        });
+        let digest = self.digest(new.as_deref().unwrap_or_default());
+        let call = match new {
+            Some(document) => ClientCall::new(Method::PUT).document(document),
+            None => ClientCall::new(Method::DELETE),
+        };
+        if !self.is_dry_run {
+            let call = call.bucket(self.into).query(resource, "");
+            self.here
+                .send(call.header(SETTINGS_HEADER, &digest))
+                .await?;
         }
+        self.written
+            .borrow_mut()
+            .insert(resource.to_owned(), digest);
+        Ok(())
     }
 }
 
-/// Extracts a setting from the source's response. An unreadable setting is reported.
-pub(super) fn document_of(
-    setting: Setting,
-    read: Result<Bytes, Failure>,
-    report: &Report,
-) -> Result<Option<Bytes>, Failure> {
+fn if_set(resource: &str, read: Result<Bytes, Failure>) -> Result<Option<Bytes>, Failure> {
     match read {
-        Ok(document) => Ok(Some(document).filter(|document| says_something(document))),
-        Err(failure) if failure.exit == Exit::NotFound || is_not_offered(&failure) => Ok(None),
+        Ok(document) => Ok(Some(document).filter(|document| is_set(resource, document))),
+        Err(failure)
+            if failure.exit == Exit::NotFound
+                || is_denied(&failure)
+                || is_not_offered(&failure) =>
+        {
+            Ok(None)
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Whether the error is one of S3's for a setting that is not set, such as `NoSuchBucketPolicy`.
+fn says_unset(failure: &Failure) -> bool {
+    let code = failure.code.as_deref().unwrap_or_default();
+    (code.starts_with("NoSuch") && code != "NoSuchBucket") || code.ends_with("NotFoundError")
+}
+
+/// Extracts a setting from the source's response. If it is unreadable, that is added to `report`.
+pub(super) fn wanted(
+    (name, resource): Setting,
+    read: Result<Bytes, Failure>,
+    report: Option<&Report>,
+) -> Result<Wanted, Failure> {
+    match read {
+        Ok(document) if is_set(resource, &document) => Ok(Wanted::Set(document)),
+        Ok(_) => Ok(Wanted::Unset),
+        Err(failure) if failure.exit == Exit::NotFound || is_not_offered(&failure) => {
+            Ok(Wanted::Unset)
+        }
         Err(failure) if is_transient(&failure) => Err(at_source(failure)),
         Err(failure) => {
-            report.setting(setting.0, format!("the source returned: {}", failure.what));
-            Ok(None)
+            if let Some(report) = report {
+                report.setting(name, format!("the source returned: {}", failure.what));
+            }
+            Ok(Wanted::Unknown)
         }
     }
 }
@@ -258,18 +362,6 @@ pub(super) async fn get(
     Ok(document)
 }
 
-pub(super) async fn put(
-    client: &CliClient,
-    bucket: &str,
-    resource: &str,
-    document: Bytes,
-) -> Result<(), Failure> {
-    let call = ClientCall::new(Method::PUT)
-        .bucket(bucket)
-        .query(resource, "");
-    client.send(call.document(document)).await.map(drop)
-}
-
 /// Whether the failure means that the access key is valid but lacks a permission.
 pub fn is_denied(failure: &Failure) -> bool {
     failure.exit == Exit::Denied && failure.fix.is_none()
@@ -287,112 +379,4 @@ pub(crate) fn is_not_offered(failure: &Failure) -> bool {
         .code
         .as_deref()
         .is_some_and(|code| codes.contains(&code))
-}
-
-pub(super) fn parsed(document: &[u8]) -> Option<Element> {
-    std::str::from_utf8(document).ok().and_then(Element::parse)
-}
-
-/// Whether the document has any content. For some settings, an empty document means that they are
-/// not set. A policy is JSON, not XML.
-fn says_something(document: &[u8]) -> bool {
-    match parsed(document) {
-        Some(root) => !root.children.is_empty(),
-        None => !document.trim_ascii().is_empty(),
-    }
-}
-
-/// Object lock without a default retention does not count as a setting.
-fn is_set(resource: &str, document: &[u8]) -> bool {
-    says_something(document) && (resource != LOCK.1 || has_rule(document))
-}
-
-fn has_rule(document: &[u8]) -> bool {
-    parsed(document).is_some_and(|root| root.all("Rule").next().is_some())
-}
-
-/// Whether an ACL grants access to anonymous users or to any authenticated user.
-fn is_public(acl: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(acl);
-    ["AllUsers", "AuthenticatedUsers"]
-        .iter()
-        .any(|group| text.contains(&format!("/groups/global/{group}")))
-}
-
-/// Whether an ACL has a grantee other than the owner.
-fn is_shared(acl: &[u8]) -> bool {
-    let acl = parsed(acl).unwrap_or_default();
-    let owner = acl
-        .all("Owner")
-        .next()
-        .map_or("", |owner| owner.text_of("ID"));
-    let grants = acl
-        .all("AccessControlList")
-        .flat_map(|list| list.all("Grant"));
-    let others: BTreeSet<_> = grants
-        .flat_map(|grant| grant.all("Grantee"))
-        .filter(|grantee| grantee.text_of("ID") != owner || owner.is_empty())
-        .map(|grantee| grantee.text_of("ID"))
-        .collect();
-    // Garage names no owner, and lists the caller as the only grantee.
-    others.len() > usize::from(owner.is_empty())
-}
-
-/// Whether two documents are equivalent, ignoring element order and whitespace.
-pub(super) fn is_same(one: &[u8], other: &[u8]) -> bool {
-    fn sorted(mut element: Element) -> Element {
-        element.text = element.text.trim().to_owned();
-        element.children = element.children.into_iter().map(sorted).collect();
-        // minikv shows this default, and MinIO omits it.
-        element
-            .children
-            .retain(|child| child.name != "BucketKeyEnabled" || child.text != "false");
-        element
-            .children
-            .sort_by_cached_key(|child| format!("{child:?}"));
-        element
-    }
-    match (parsed(one), parsed(other)) {
-        (Some(one), Some(other)) => sorted(one) == sorted(other),
-        (None, None) => policy::is_same(one, other),
-        _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn empty_document_counts_as_unset() {
-        assert!(!says_something(b"<NotificationConfiguration xmlns=\"x\"/>"));
-        assert!(says_something(b"{\"Statement\": []}"));
-        assert!(says_something(b"<Tagging><TagSet/></Tagging>"));
-    }
-
-    #[test]
-    fn only_grantee_of_an_acl_without_an_owner_is_not_another_account() {
-        for (owner, grantees, expected) in [
-            ("a", "a", false),
-            ("a", "b", true),
-            ("", "a a", false),
-            ("", "a b", true),
-        ] {
-            let grant = |id: &str| format!("<Grant><Grantee><ID>{id}</ID></Grantee></Grant>");
-            let grants = grantees.split(' ').map(grant).collect::<Vec<_>>().concat();
-            let acl = format!(
-                "<A><Owner><ID>{owner}</ID></Owner><AccessControlList>{grants}</AccessControlList></A>"
-            );
-            assert_eq!(is_shared(acl.as_bytes()), expected, "{acl}");
-        }
-    }
-
-    #[test]
-    fn documents_are_compared_by_meaning() {
-        let one = b"<A xmlns=\"x\"><B>1</B><C> 2 </C></A>";
-        assert!(is_same(one, b"<A>\n <C>2</C>\n <B>1</B>\n</A>"));
-        assert!(!is_same(one, b"<A><B>2</B><C>2</C></A>"));
-        assert!(is_same(b"{\"a\": 1}", b"{ \"a\":1 }"));
-        assert!(!is_same(b"{\"a\": 1}", b"{\"a\": 2}"));
-    }
 }

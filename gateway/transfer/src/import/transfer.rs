@@ -20,6 +20,7 @@ use minikv_base::types::preserved::Preserved;
 use minikv_model::object::checksum::Algorithm;
 use minikv_model::object::etag::{unhex, unquoted};
 use minikv_model::object::import::{self, ImportRequest};
+use minikv_model::object::import_source::{self, SourceBucket};
 use minikv_service::outbound::stall::ResponseBody;
 use minikv_service::outbound::xml::Element;
 use tokio::sync::Semaphore;
@@ -28,6 +29,7 @@ use super::attributes::{Attributes, SourceAttributes};
 use super::headers;
 use super::listing::Version;
 use super::parts::parts_of;
+use super::report::Report;
 use crate::objects::multipart::OpenUploads;
 use minikv_client::body::{CallBody, ProgressCallback};
 use minikv_client::exit::{Exit, Failure, FailureKind};
@@ -121,6 +123,10 @@ pub struct VersionCopier<'a> {
     pub progress: ProgressCallback,
     pub attributes: SourceAttributes<'a>,
     pub preserves: bool,
+    pub origin: SourceBucket,
+    /// Whether the destination has a default retention.
+    pub locks_by_default: bool,
+    pub report: &'a Report,
 }
 
 impl VersionCopier<'_> {
@@ -135,16 +141,13 @@ impl VersionCopier<'_> {
             // Send the delete only once, because a retry would add a second marker. Also check the
             // current object, because a marker would hide one that was just written at the
             // destination.
-            let mut call = ClientCall::new(Method::DELETE)
-                .bucket(self.into)
-                .key(key)
-                .once();
-            if self.preserves {
-                call = call.header(
-                    import::HEADER,
-                    self.import_header(version, &HeaderMap::new())?,
-                );
-            }
+            let call = ClientCall::new(Method::DELETE).bucket(self.into).key(key);
+            let call = if self.preserves {
+                let header = self.import_header(version, &HeaderMap::new())?;
+                call.once().header(import::HEADER, header)
+            } else {
+                self.naming_source(call.once(), version)
+            };
             let call = match current {
                 Current::Object { etag } => call.header("if-match", format!("\"{etag}\"")),
                 Current::Nothing => {
@@ -262,7 +265,7 @@ impl VersionCopier<'_> {
             put = put.header("content-md5", BASE64.encode(md5));
         }
         let content = CallBody::response(body, seen.bytes);
-        let put = conditions(put, current)
+        let put = conditions(self.naming_source(put, imported.version), current)
             .copied(wanted)
             .content(content, Some(self.progress.clone()));
         let (answer, _) = self.here.send(put).await?;
@@ -270,6 +273,12 @@ impl VersionCopier<'_> {
             etag: etag_of(&answer),
             bytes: seen.bytes,
         }))
+    }
+
+    /// Lets the write that creates a copy record where it came from.
+    pub fn naming_source(&self, call: ClientCall, version: &Version) -> ClientCall {
+        let source = version.as_source(self.origin);
+        call.header(import_source::HEADER, source.to_string())
     }
 
     /// The import header of the write that creates the copy. `source` holds the version's headers.
@@ -315,7 +324,12 @@ impl VersionCopier<'_> {
         if self.preserves {
             headers::for_preserving(source, &mut wanted);
         }
-        self.attributes(imported, source).await?.add_to(&mut wanted);
+        let attributes = self.attributes(imported, source).await?;
+        if self.locks_by_default && attributes.retention == Some(None) {
+            let why = "the source has no retention for it, but the destination's default applies";
+            self.report.conflict(imported.key, why);
+        }
+        attributes.add_to(&mut wanted);
         Ok(wanted)
     }
 

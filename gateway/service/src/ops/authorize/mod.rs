@@ -488,6 +488,10 @@ impl<'a> AuthorizedBucket<'a> {
         }
     }
 
+    pub(crate) fn caller(&self) -> &Caller {
+        &self.visit.caller
+    }
+
     /// Whether the decision is deferred to `settle`.
     pub(crate) fn is_undecided(&self) -> bool {
         self.late.is_some()

@@ -10,22 +10,30 @@
 //! * what an ancestor of this store sent is ours, even if it was written after the backup. A restore
 //!   skips revisions, so all later writes here are newer;
 //! * what any other store sent is ours only if it is a version that this store has. Two restores of
-//!   one backup share their old versions, but give the same revisions to different new ones.
+//!   one backup share their old versions, but give the same revisions to different new ones;
+//! * the original of an imported version counts as its replica.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::{Method, StatusCode};
 use minikv_cluster::kv::Revision;
+use minikv_model::object::dates::parse_rfc3339;
+use minikv_model::object::etag::unquoted;
 use minikv_model::object::replica::ReplicaSource;
 use minikv_model::object::{metadata, replica};
 
 use super::failure::ReplicateError;
 use super::link::ReplicationLink;
-use super::resync::LocalVersion;
-use crate::outbound::copy::seaweedfs_versions_folder;
+use super::local::LocalVersion;
+use crate::outbound::copy::{
+    ENCRYPTION, LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL, TAG_COUNT, seaweedfs_versions_folder,
+};
 use crate::outbound::store::{StoreError, StoreRequest, StoreResponse};
 use crate::outbound::xml::{Element, url_decoded};
+use crate::store::{Lock, LockMode, Retention};
 
-/// The maximum number of versions checked while searching for one of ours.
-const MOST_HEADS: usize = 100;
+/// A key with fewer versions does not continue on the next page of a listing.
+const FULL_PAGE: usize = 1_000;
 /// An upper bound on the size of the mark header.
 const MARK_BYTES: usize = 128;
 
@@ -50,97 +58,188 @@ impl DestinationState {
     }
 }
 
+/// A version or delete marker at the destination.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Listed {
-    Marker,
-    Version(String),
+pub struct Listed {
+    pub id: String,
+    pub is_marker: bool,
 }
 
 /// A version at the destination that came from this store.
 pub struct Replica {
     pub id: String,
-    revision: Revision,
+    pub revision: Revision,
     /// The replica's mark, if it is stored as a tag because it did not fit in the metadata.
     pub mark_tag: Option<String>,
+    pub has_tags: bool,
+    pub lock: Lock,
+    pub is_encrypted: bool,
+}
+
+/// Everything that the destination has of a key.
+#[derive(Default)]
+pub struct AllReplicas {
+    pub state: DestinationState,
+    pub replicas: BTreeMap<Revision, Replica>,
+    /// The number of delete markers that are older than the newest replica.
+    pub older_markers: usize,
+}
+
+/// Where a revision is among the destination's versions.
+pub struct Location {
+    pub replica: Option<Replica>,
+    /// The revisions of the nearest older and newer replicas.
+    pub between: (Option<Revision>, Option<Revision>),
+    /// The IDs of the delete markers between those, newest first.
+    pub markers: Vec<String>,
+    /// Whether there are also objects that are not ours.
+    pub has_others: bool,
+}
+
+fn lock_in(head: &StoreResponse) -> Lock {
+    let mode = head.header(LOCK_MODE.as_str()).map(|mode| match mode {
+        "COMPLIANCE" => LockMode::Compliance,
+        _ => LockMode::Governance,
+    });
+    let until_ms = head.header(LOCK_UNTIL.as_str()).and_then(parse_rfc3339);
+    Lock {
+        retention: mode
+            .zip(until_ms)
+            .map(|(mode, until_ms)| Retention { mode, until_ms }),
+        hold: head
+            .header(LEGAL_HOLD.as_str())
+            .map(|status| status == "ON"),
+    }
 }
 
 impl ReplicationLink {
     pub async fn there(&self, key: &str) -> Result<DestinationState, ReplicateError> {
-        let listed = match self.head(key, None).await {
-            Ok(answer) => {
-                if let Some(newest) = self.identify(&answer, key).await? {
-                    return Ok(DestinationState {
-                        newest: Some(newest.revision),
-                        markers: 0,
-                    });
-                }
-                self.listed(key).await?
-            }
-            Err(error) if is_hidden(&error) => self.listed(key).await?,
+        let (current, listed) = match self.current(key).await? {
+            Some(Some(current)) => (Some(current.revision), Vec::new()),
+            Some(None) => (None, self.listed(key).await?),
             // SeaweedFS does not say whether a delete marker hides the key.
-            Err(error) if error.is_missing() => match self.listed(key).await {
+            None => match self.listed(key).await {
                 // Without the permission to list versions, HEAD is the only evidence.
-                Err(error) if error.status() == Some(StatusCode::FORBIDDEN) => Vec::new(),
-                listed => listed?,
+                Err(error) if error.status() == Some(StatusCode::FORBIDDEN) => (None, Vec::new()),
+                listed => (None, listed?),
             },
-            Err(error) => return Err(error.into()),
         };
-        let (mut there, mut heads) = (DestinationState::default(), 0);
+        let mut there = DestinationState {
+            newest: current,
+            markers: 0,
+        };
         for listed in listed {
-            match listed {
-                Listed::Marker => there.markers += 1,
-                Listed::Version(_) if heads == MOST_HEADS => break,
-                Listed::Version(id) => {
-                    heads += 1;
-                    let answer = self.head(key, Some(&id)).await?;
-                    there.newest = self
-                        .identify(&answer, key)
-                        .await?
-                        .map(|found| found.revision);
-                    if there.newest.is_some() {
-                        break;
-                    }
-                }
+            if listed.is_marker {
+                there.markers += 1;
+            } else if let Some(found) = self.identify(key, &listed.id, None).await? {
+                there.newest = Some(found.revision);
+                break;
             }
         }
         Ok(there)
     }
 
+    /// `None` if the key seems not to exist, and `Some(None)` if its newest version is not ours.
+    async fn current(&self, key: &str) -> Result<Option<Option<Replica>>, ReplicateError> {
+        match self.head(key, None).await {
+            Ok(head) => Ok(Some(self.replica_in(&head, key, None).await?)),
+            Err(error) if is_hidden(&error) => Ok(Some(None)),
+            Err(error) if error.is_missing() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Looks at each version of a key. `here` holds those of the source.
+    pub async fn all_replicas(
+        &self,
+        key: &str,
+        here: &[LocalVersion],
+    ) -> Result<AllReplicas, ReplicateError> {
+        let mut all = AllReplicas::default();
+        let listed = match self.listed(key).await {
+            Err(error) if error.status() == Some(StatusCode::FORBIDDEN) => {
+                all.state = self.there(key).await?;
+                let current = self.current(key).await?.flatten();
+                all.replicas.extend(current.map(|it| (it.revision, it)));
+                return Ok(all);
+            }
+            listed => listed?,
+        };
+        for listed in listed {
+            if listed.is_marker && all.state.newest.is_none() {
+                all.state.markers += 1;
+            } else if listed.is_marker {
+                all.older_markers += 1;
+            } else if let Some(found) = self.identify(key, &listed.id, Some(here)).await? {
+                all.state.newest.get_or_insert(found.revision);
+                all.replicas.entry(found.revision).or_insert(found);
+            }
+        }
+        Ok(all)
+    }
+
     /// The replica of a version.
-    pub(crate) async fn replica_of(
+    pub async fn replica_of(
         &self,
         key: &str,
         revision: Revision,
     ) -> Result<Option<Replica>, ReplicateError> {
-        match self.head(key, None).await {
-            Ok(answer) => {
-                let found = self.identify(&answer, key).await?;
-                if let Some(found) = found.filter(|found| found.revision == revision) {
-                    return Ok(Some(found));
-                }
-            }
-            Err(error) if !error.is_missing() && !is_hidden(&error) => return Err(error.into()),
-            _ => {}
+        match self.current(key).await?.flatten() {
+            Some(current) if current.revision == revision => Ok(Some(current)),
+            Some(current) if current.revision < revision => Ok(None),
+            _ => Ok(self
+                .locate(key, revision, self.listed(key).await?)
+                .await?
+                .replica),
         }
-        let versions = self.listed(key).await?.into_iter();
-        let versions = versions.filter_map(|listed| match listed {
-            Listed::Marker => None,
-            Listed::Version(id) => Some(id),
-        });
-        for id in versions.take(MOST_HEADS) {
-            let answer = self.head(key, Some(&id)).await?;
-            match self.identify(&answer, key).await? {
-                Some(found) if found.revision == revision => {
-                    return Ok(Some(Replica { id, ..found }));
-                }
-                Some(older) if older.revision < revision => return Ok(None),
-                _ => {}
-            }
-        }
-        Ok(None)
     }
 
-    async fn head(&self, key: &str, version: Option<&str>) -> Result<StoreResponse, StoreError> {
+    /// A binary search of `listed`, in which our versions are in order.
+    pub async fn locate(
+        &self,
+        key: &str,
+        revision: Revision,
+        mut listed: Vec<Listed>,
+    ) -> Result<Location, ReplicateError> {
+        let (mut replica, mut between, mut others) = (None, (None, None), BTreeSet::new());
+        loop {
+            let is_candidate = |it: &Listed| !it.is_marker && !others.contains(&it.id);
+            let objects = (0..listed.len()).filter(|at| is_candidate(&listed[*at]));
+            let objects = Vec::from_iter(objects);
+            let Some(&middle) = objects.get(objects.len() / 2) else {
+                break;
+            };
+            match self.identify(key, &listed[middle].id, None).await? {
+                None => drop(others.insert(listed[middle].id.clone())),
+                Some(found) if found.revision < revision => {
+                    between.0 = Some(found.revision);
+                    listed.truncate(middle);
+                }
+                Some(found) if found.revision > revision => {
+                    between.1 = Some(found.revision);
+                    listed.drain(..=middle);
+                }
+                found => {
+                    replica = found;
+                    listed.clear();
+                }
+            }
+        }
+        let has_others = listed.iter().any(|it| !it.is_marker);
+        let markers = listed.into_iter().filter(|it| it.is_marker);
+        Ok(Location {
+            replica,
+            between,
+            markers: markers.map(|marker| marker.id).collect(),
+            has_others,
+        })
+    }
+
+    pub async fn head(
+        &self,
+        key: &str,
+        version: Option<&str>,
+    ) -> Result<StoreResponse, StoreError> {
         let ask = |method| {
             let ask = StoreRequest::key(method, &self.to.bucket, key);
             match version {
@@ -168,11 +267,29 @@ impl ReplicationLink {
         }
     }
 
-    /// Returns `None` if the version in this HEAD response is not ours.
-    async fn identify(
+    /// Returns `None` if the listed version is not ours, or has been deleted since.
+    pub async fn identify(
+        &self,
+        key: &str,
+        id: &str,
+        here: Option<&[LocalVersion]>,
+    ) -> Result<Option<Replica>, ReplicateError> {
+        match self.head(key, Some(id)).await {
+            Ok(head) => self.replica_in(&head, key, here).await,
+            Err(error) if error.is_missing() => Ok(None),
+            // It needs a client's key, so it is not a replica.
+            Err(error) if error.code() == "InvalidRequest" => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns `None` if the version in this HEAD response is not ours. `here` holds the source's
+    /// versions, if they are known.
+    async fn replica_in(
         &self,
         head: &StoreResponse,
         key: &str,
+        here: Option<&[LocalVersion]>,
     ) -> Result<Option<Replica>, ReplicateError> {
         let id = head.header("x-amz-version-id").unwrap_or("null");
         let in_metadata = head.header(replica::HEADER);
@@ -180,37 +297,36 @@ impl ReplicationLink {
             Some(_) => None,
             None => self.mark_in_tags(head, key, id).await?,
         };
-        let Some(mark) = in_metadata.or(mark_tag.as_deref()) else {
-            return Ok(None);
-        };
-        let etag = head.header("etag").unwrap_or_default().trim_matches('"');
-        let revision = self.own_revision(mark, key, etag).await?;
+        let (mark, bucket) = (
+            in_metadata.or(mark_tag.as_deref()).unwrap_or_default(),
+            &self.to.bucket,
+        );
+        let mut sources = [&self.origin].into_iter().chain(&self.ancestors);
+        let mut revision =
+            sources.find_map(|source: &ReplicaSource| source.revision(mark, bucket, key));
+        if revision.is_none() {
+            let etag = unquoted(head.header("etag").unwrap_or_default());
+            let marked = replica::revision_in_any_store(mark, self.bucket.id, bucket, key);
+            let is_same = |local: &&LocalVersion| {
+                let is_original = local.imported_id.as_deref() == Some(id);
+                // A null version may have been replaced under the same ID.
+                (is_original && id != "null")
+                    || ((is_original || Some(local.revision) == marked) && local.etag == etag)
+            };
+            let find = |here: &[LocalVersion]| here.iter().find(is_same).map(|it| it.revision);
+            revision = match here {
+                Some(here) => find(here),
+                None => find(&self.versions_here(key).await?),
+            };
+        }
         Ok(revision.map(|revision| Replica {
             id: id.to_owned(),
             revision,
             mark_tag,
+            has_tags: head.header(TAG_COUNT).is_some_and(|count| count != "0"),
+            lock: lock_in(head),
+            is_encrypted: head.header(ENCRYPTION).is_some(),
         }))
-    }
-
-    /// The revision in a replica's mark, if it is comparable with the revisions of this store.
-    async fn own_revision(
-        &self,
-        mark: &str,
-        key: &str,
-        etag: &str,
-    ) -> Result<Option<Revision>, ReplicateError> {
-        let bucket = &self.to.bucket;
-        let is_source = |source: &ReplicaSource| source.revision(mark, bucket, key).is_some();
-        let is_ours = is_source(&self.origin) || self.ancestors.iter().any(is_source);
-        let revision = replica::revision_in_any_store(mark, self.bucket.id, bucket, key);
-        if is_ours || revision.is_none() {
-            return Ok(revision);
-        }
-        let here = self.versions_here(key).await?;
-        let is_here = here
-            .iter()
-            .any(|local| Some(local.revision) == revision && local.etag == etag);
-        Ok(revision.filter(|_| is_here))
     }
 
     /// The mark of a version whose metadata may have had no space for it.
@@ -239,22 +355,42 @@ impl ReplicationLink {
         Ok(mark.map(|mark| mark.text_of("Value").to_owned()))
     }
 
-    /// The newest versions of a key.
-    async fn listed(&self, key: &str) -> Result<Vec<Listed>, StoreError> {
+    /// The versions of a key, newest first.
+    pub async fn listed(&self, key: &str) -> Result<Vec<Listed>, StoreError> {
         let ask = |prefix: &str| {
             StoreRequest::bucket(Method::GET, &self.to.bucket)
                 .query("versions", "")
                 .query("prefix", prefix)
                 .query("encoding-type", "url")
         };
+        let (mut prefix, is_cut) = (key.to_owned(), |page: &Element| {
+            page.text_of("IsTruncated") == "true"
+        });
         let mut page = self.ask(ask(key)).await?.xml();
-        if page.text_of("IsTruncated") == "true"
+        if is_cut(&page)
             && versions_of(&page, key).is_empty()
             && let Some(folder) = seaweedfs_versions_folder(key)
         {
             page = self.ask(ask(&folder)).await?.xml();
+            prefix = folder;
         }
-        Ok(versions_of(&page, key))
+        let mut all = versions_of(&page, key);
+        while let Some(last) = all.last().map(|last| last.id.clone())
+            && is_cut(&page)
+            && all.len() >= FULL_PAGE
+        {
+            let next = ask(&prefix)
+                .query("key-marker", key)
+                .query("version-id-marker", &last);
+            page = self.ask(next).await?.xml();
+            let more = versions_of(&page, key);
+            // A store that has lost the marker's position repeats versions.
+            if more.first().is_none_or(|first| all.contains(first)) {
+                break;
+            }
+            all.extend(more);
+        }
+        Ok(all)
     }
 }
 
@@ -282,10 +418,10 @@ fn versions_of(page: &Element, key: &str) -> Vec<Listed> {
     };
     let lines = page.children.iter().filter(of_key);
     lines
-        .filter_map(|line| match line.name.as_str() {
-            "DeleteMarker" => Some(Listed::Marker),
-            "Version" => Some(Listed::Version(line.text_of("VersionId").to_owned())),
-            _ => None,
+        .filter(|line| ["DeleteMarker", "Version"].contains(&line.name.as_str()))
+        .map(|line| Listed {
+            id: line.text_of("VersionId").to_owned(),
+            is_marker: line.name == "DeleteMarker",
         })
         .collect()
 }
@@ -301,13 +437,20 @@ mod tests {
                     <Version><Key>a%20b</Key><VersionId>2</VersionId></Version><Version><Key>a%20bc</Key><VersionId>1</VersionId></Version>\
                     </ListVersionsResult>";
         let found = versions_of(&Element::parse(page).unwrap(), "a b");
-        assert_eq!(found, [Listed::Marker, Listed::Version("2".to_owned())]);
+        let found = Vec::from_iter(found.iter().map(|it| (&*it.id, it.is_marker)));
+        assert_eq!(found, [("3", true), ("2", false)]);
     }
 
     #[test]
     fn keys_are_not_decoded_if_the_store_has_not_encoded_them() {
         let page = "<ListVersionsResult><Prefix>a+%41</Prefix><DeleteMarker><Key>a+%41</Key></DeleteMarker></ListVersionsResult>";
         let found = versions_of(&Element::parse(page).unwrap(), "a+%41");
-        assert_eq!(found, [Listed::Marker]);
+        assert!(matches!(
+            found[..],
+            [Listed {
+                is_marker: true,
+                ..
+            }]
+        ));
     }
 }

@@ -20,6 +20,12 @@ pub enum ReplicateError {
     Header(#[from] InvalidHeader),
     #[error(transparent)]
     Upload(#[from] MissingUploadId),
+    #[error(
+        "the object is encrypted, and the site cannot encrypt its replica; enable encryption there, or define the site with --allow-unencrypted"
+    )]
+    NotEncrypted,
+    #[error("{0}")]
+    Report(SendError),
 }
 
 /// What an error says about its cause.
@@ -90,21 +96,32 @@ impl ReplicateError {
             ReplicateError::Header(_) => Blame::Object { tries: 1 },
             ReplicateError::Here(OpError::Damaged { .. }) => Blame::Object { tries: FEW_TRIES },
             ReplicateError::Here(OpError::Denied | OpError::Encryption(_))
+            | ReplicateError::NotEncrypted
             | ReplicateError::Upload(_) => Blame::Unknown { tries: FEW_TRIES },
-            ReplicateError::Store(StoreError::Unreached(_)) | ReplicateError::Here(_) => {
-                Blame::Site
-            }
+            ReplicateError::Store(StoreError::Unreached(_))
+            | ReplicateError::Here(_)
+            | ReplicateError::Report(_) => Blame::Site,
         }
     }
 
     pub fn transient(&self) -> Option<Transient> {
         match self {
             ReplicateError::Store(error) => error.transient(),
-            ReplicateError::Header(_) | ReplicateError::Upload(_) => None,
-            ReplicateError::Here(_) => {
+            ReplicateError::Header(_)
+            | ReplicateError::Upload(_)
+            | ReplicateError::NotEncrypted => None,
+            ReplicateError::Here(_) | ReplicateError::Report(_) => {
                 (self.blame() == Blame::Site).then_some(Transient::Unreachable)
             }
         }
+    }
+
+    /// Whether the site may have rejected a header that it does not support.
+    pub fn is_unsupported(&self) -> bool {
+        let ReplicateError::Store(StoreError::Refused { status, .. }) = self else {
+            return false;
+        };
+        matches!(status.as_u16(), 400 | 501) && matches!(self.blame(), Blame::Unknown { .. })
     }
 
     /// Whether the source version no longer exists.

@@ -7,7 +7,9 @@ use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::replica;
 use minikv_model::object::tags::Tags;
 
-use crate::outbound::copy::{InvalidHeader, REDIRECT, STORAGE_CLASS, put_attributes, try_put};
+use crate::outbound::copy::{
+    ENCRYPTION, InvalidHeader, REDIRECT, STORAGE_CLASS, put_attributes, try_put,
+};
 use crate::store::Lock;
 
 const MARK: HeaderName = HeaderName::from_static(replica::HEADER);
@@ -20,6 +22,8 @@ pub(crate) struct ReplicaHeaders<'a> {
     pub lock: Option<&'a Lock>,
     /// `None`: the destination's default.
     pub storage_class: Option<&'a str>,
+    /// `None`: the destination's default.
+    pub encryption: Option<&'a str>,
     pub mark: &'a str,
     /// Set if the mark does not fit in the metadata.
     pub is_mark_a_tag: bool,
@@ -44,6 +48,9 @@ impl ReplicaHeaders<'_> {
         }
         if let Some(class) = self.storage_class {
             try_put(&mut out, STORAGE_CLASS, class)?;
+        }
+        if let Some(method) = self.encryption {
+            try_put(&mut out, ENCRYPTION, method)?;
         }
         if let Some(location) = &self.record.labels.redirect {
             try_put(&mut out, REDIRECT, location)?;
@@ -101,6 +108,7 @@ mod tests {
             tags: &tags,
             lock: Some(&lock),
             storage_class: None,
+            encryption: None,
             mark: "m",
             is_mark_a_tag: false,
         };

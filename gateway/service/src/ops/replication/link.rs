@@ -3,27 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
-use bytes::Bytes;
-use http::Method;
-use minikv_base::env::clock::{self, Instant};
 use minikv_cluster::kv::{Bucket, FeedToken};
 use minikv_model::auth::caller::{Caller, RequestFacts};
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::replica::ReplicaSource;
 use minikv_model::object::replication::{BucketReplicationRule, Destination};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{OnceCell, OwnedMutexGuard};
+use tokio::sync::OwnedMutexGuard;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::SiteCounts;
-use super::failure::{Blame, ReplicateError};
+use super::capabilities::Capabilities;
 use super::report::Report;
 use super::send::VersionToReplicate;
+use super::skipped::{SkipReason, Skipped};
 use super::tries::Tries;
 use crate::ops::OpContext;
-use crate::outbound::client::SendError;
+use crate::outbound::site::Site;
 use crate::outbound::slots::DeliverySlots;
 use crate::outbound::store::{RemoteStore, StoreError, StoreRequest, StoreResponse};
 use crate::tenancy::bucket::BucketRef;
@@ -34,13 +31,11 @@ const READER: &str = "s3-replication";
 /// For this long after this node takes over, a new change might already have been replicated by
 /// another node.
 const OVERLAP_MS: u64 = 10_000;
-/// How long the destination is assumed to keep versioning enabled.
-const VERSIONING_TTL: Duration = Duration::from_secs(5);
 
 /// The connections and limits that all links to one site share.
 pub struct SiteClient {
-    /// The site's row when the client was created.
-    pub row: Bytes,
+    /// The site's definition when the client was created.
+    pub definition: Site,
     pub store: RemoteStore,
     /// One for each small change that is being replicated.
     pub requests: DeliverySlots,
@@ -69,11 +64,15 @@ pub struct ReplicationLink {
     /// Held while the failures in the report are changed.
     pub(super) reporting: tokio::sync::Mutex<()>,
     rules: RwLock<Arc<Vec<BucketReplicationRule>>>,
-    takes_locks: OnceCell<bool>,
-    /// The site refused to say whether the destination has object lock.
-    pub(super) is_lock_unknown: AtomicBool,
-    /// When the destination last reported that versioning is enabled.
-    versioned_at: Mutex<Option<Instant>>,
+    /// Skipped versions that the report does not count yet.
+    pub(super) unreported: Mutex<Skipped>,
+    /// Whether the report counts versions that were sent without their lock.
+    pub(super) has_skipped_locks: AtomicBool,
+    pub(super) capabilities: Capabilities,
+    /// The site has stored a replica without the encryption that was requested, since the last resync began.
+    pub(super) ignores_encryption: AtomicBool,
+    /// Checksum algorithms that the destination does not support.
+    pub(super) rejected_checksums: Mutex<BTreeSet<&'static str>>,
     /// Storage classes that the destination does not support.
     pub(super) rejected_classes: Mutex<BTreeSet<String>>,
     /// Serializes the versions of each key that is in progress, by its hash.
@@ -108,9 +107,11 @@ impl ReplicationLink {
             listed: Mutex::default(),
             reporting: tokio::sync::Mutex::default(),
             rules: RwLock::default(),
-            takes_locks: OnceCell::new(),
-            is_lock_unknown: AtomicBool::new(false),
-            versioned_at: Mutex::default(),
+            unreported: Mutex::default(),
+            has_skipped_locks: AtomicBool::new(false),
+            capabilities: Capabilities::default(),
+            ignores_encryption: AtomicBool::new(false),
+            rejected_checksums: Mutex::default(),
             rejected_classes: Mutex::default(),
             turns: Mutex::default(),
             resyncs: Mutex::default(),
@@ -165,60 +166,9 @@ impl ReplicationLink {
         turn.lock_owned().await
     }
 
-    /// Fails unless the destination keeps old versions; otherwise a PUT or DELETE would destroy one. Its
-    /// bucket may have been recreated since the rule was accepted. The failure is retried without limit.
-    pub(super) async fn require_versioning(&self) -> Result<(), ReplicateError> {
-        if self
-            .versioned_at
-            .lock()
-            .is_some_and(|at| at.elapsed() < VERSIONING_TTL)
-        {
-            return Ok(());
-        }
-        let bucket = &self.to.bucket;
-        let ask = StoreRequest::bucket(Method::GET, bucket).query("versioning", "");
-        let why = match self.ask(ask).await.map_err(ReplicateError::from) {
-            Ok(answer) if answer.xml().text_of("Status") == "Enabled" => {
-                *self.versioned_at.lock() = Some(clock::now());
-                return Ok(());
-            }
-            Ok(_) => format!(
-                "versioning is not enabled on the destination bucket {bucket}; enable it to resume"
-            ),
-            Err(error) if error.blame() == Blame::Site => return Err(error),
-            Err(error) => {
-                format!("GetBucketVersioning failed for the destination bucket {bucket}: {error}")
-            }
-        };
-        Err(StoreError::from(SendError::Store(why)).into())
-    }
-
-    /// Whether the destination bucket has object lock. Queried once.
-    pub(crate) async fn takes_locks(&self) -> Result<bool, ReplicateError> {
-        let ask = || async {
-            let ask = StoreRequest::bucket(Method::GET, &self.to.bucket).query("object-lock", "");
-            let error = match self.ask(ask).await {
-                Ok(answer) => return Ok(answer.xml().text_of("ObjectLockEnabled") == "Enabled"),
-                Err(error) => error,
-            };
-            let is_refused = error
-                .status()
-                .is_some_and(|status| status.is_client_error());
-            if error.code() == "AccessDenied" {
-                self.is_lock_unknown.store(true, Ordering::Relaxed);
-                tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, "retention and legal holds are not replicated: the site's access key lacks s3:GetBucketObjectLockConfiguration");
-            }
-            let error = ReplicateError::from(error);
-            // Not every store supports this call or allows every user to make it.
-            match is_refused && error.blame() != Blame::Site {
-                true => Ok(false),
-                false => Err(error),
-            }
-        };
-        self.takes_locks.get_or_try_init(ask).await.copied()
-    }
-
     pub(crate) fn set_listed(&self, report: &Report) {
+        let has_skipped = report.skipped.has(SkipReason::Lock);
+        self.has_skipped_locks.store(has_skipped, Ordering::Relaxed);
         *self.listed.lock() = report
             .failures
             .iter()
@@ -236,6 +186,7 @@ impl ReplicationLink {
         self.tries.lock().forget_resync(None);
         *self.resyncs.lock() = Some(is_asked);
         self.has_missed.store(false, Ordering::Release);
+        self.ignores_encryption.store(false, Ordering::Relaxed);
     }
 
     /// Records that changes were lost. Newer changes must not be written to the destination until a

@@ -3,7 +3,7 @@
 //! ```text
 //!   rules (`rules`) ──> a link for each bucket and destination (`runner`)
 //!                         ├─ delivery queue: changes, ordered per key (`worker`)
-//!                         └─ scan of existing objects (`resync`)
+//!                         └─ scan of existing objects (`resync`, `compare`)
 //!                              both: check the destination (`destination_state`), then send missing versions (`send`)
 //! ```
 //! Always true:
@@ -11,22 +11,29 @@
 //! * the versions of a key arrive in order, and a version that the destination has is not sent
 //!   again;
 //! * a version is abandoned only on evidence that it is at fault (`tries`). It is then reported
-//!   until it is repaired or dismissed (`outcome`).
+//!   until it is repaired or dismissed (`outcome`);
+//! * whatever else a rule selects and the destination lacks is counted, with its reason (`skipped`).
 //!
 //! Elsewhere: the rules (`object::replication`), how replicas are marked (`object::replica`), the
 //! remote stores (`outbound::site`).
 
+mod attributes;
+mod capabilities;
+mod compare;
 mod destination_state;
 mod failure;
 mod headers;
 mod link;
+mod local;
 mod outcome;
+mod removal;
 mod report;
 mod resync;
 mod rules;
 mod runner;
 mod send;
 mod setup;
+mod skipped;
 mod status;
 mod tries;
 mod worker;
@@ -43,6 +50,7 @@ pub use rules::{
 };
 pub use runner::run;
 pub use setup::{ReplicationChange, RuleSelection, add_replication, remove_replication};
+pub use skipped::{SkipReason, SkippedLine};
 pub use status::{LinkLine, dismiss_failures, first_links, link_page, start_resync};
 use tokio::sync::Notify;
 

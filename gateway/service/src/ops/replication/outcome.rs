@@ -17,8 +17,8 @@ use super::failure::{Blame, ReplicateError};
 use super::link::ReplicationLink;
 use super::report::{FailedVersion, Report};
 use super::send::VersionToReplicate;
+use super::skipped::SkipReason;
 use super::tries::Attempt;
-use crate::ops::head_object;
 use crate::outbound::client::SendError;
 use crate::outbound::retry::Transient;
 
@@ -143,15 +143,50 @@ impl ReplicationLink {
             return Ok(self.there(key).await?.has_marker(local.revision, &versions) == Some(true));
         }
         let source = local.source(key);
-        if !self.send_tags(source).await? {
+        let Some(replica) = self.replica_of(key, source.revision).await? else {
             return Ok(false);
+        };
+        self.send_tags(source, &replica, false).await?;
+        let differs = self.send_lock(source, &replica).await?;
+        Ok(differs != Some(SkipReason::Lock))
+    }
+
+    /// Counts a version that differs at the destination. Returns once that is stored.
+    pub async fn skip(&self, reason: SkipReason, key: &str) -> Result<(), ReplicateError> {
+        self.unreported.lock().add(reason, key, 1);
+        let _reporting = self.reporting.lock().await;
+        // One write serves all workers that have waited for the lock.
+        let skipped = std::mem::take(&mut *self.unreported.lock());
+        if skipped.is_empty() {
+            return Ok(());
         }
-        if self.send_lock(source).await? || !self.is_lock_unknown.load(Ordering::Relaxed) {
-            return Ok(true);
+        let kv = self.ctx.outbound().kv();
+        match Report::change(kv, &self.name, |report| report.skipped.add_all(&skipped)).await {
+            Ok(report) => {
+                self.set_listed(&report);
+                Ok(())
+            }
+            Err(error) => {
+                self.unreported.lock().add_all(&skipped);
+                Err(ReplicateError::Report(SendError::Store(error.to_string())))
+            }
         }
-        let lock = head_object(&self.ctx, &self.reader(), self.get(source))
-            .await?
-            .lock;
-        Ok(lock.retention.is_none() && lock.hold.is_none())
+    }
+
+    /// Starts a resync if replicas lack their locks. Call it when the destination has object lock.
+    pub async fn resend_skipped_locks(&self) -> Result<(), ReplicateError> {
+        if self.has_skipped_locks.load(Ordering::Relaxed) {
+            let now_ms = self.ctx.now_ms();
+            let restart = |report: &mut Report| {
+                if report.skipped.has(SkipReason::Lock) {
+                    report.restart_resync(now_ms);
+                }
+            };
+            self.change_report(&restart)
+                .await
+                .map_err(ReplicateError::Report)?;
+            self.ctx.replications().look();
+        }
+        Ok(())
     }
 }

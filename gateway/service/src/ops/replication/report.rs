@@ -3,9 +3,14 @@
 
 use bytes::Bytes;
 use minikv_cluster::kv::{Kv, KvError, SharedTable};
+use minikv_model::object::etag::hex;
 use minikv_model::object::json;
+use minikv_model::object::replication::BucketReplicationRule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::skipped::{SkipReason, Skipped};
 
 pub const TABLE: SharedTable = SharedTable::Replications;
 const MAX_TRIES: usize = 16;
@@ -29,10 +34,12 @@ pub struct Resync {
     /// 0 while it is running.
     #[serde(default)]
     pub ended_ms: u64,
-    /// If it was requested explicitly, all rules apply. Otherwise only rules that replicate
-    /// existing objects apply.
+    /// If it was requested explicitly, it also sends versions that are older than their rule.
     #[serde(default)]
     pub is_asked: bool,
+    /// Whether it is the scan of a new destination, which is not asked about versions that no rule sends.
+    #[serde(default)]
+    pub is_initial: bool,
     /// All keys up to this one have been checked.
     #[serde(default)]
     pub after: String,
@@ -66,9 +73,71 @@ pub struct Report {
     /// Rules whose existing objects have been scanned.
     #[serde(default)]
     pub existing: Vec<String>,
+    /// A hash of what each enabled rule selects, as of the last scan. `None` until release 0.7 has run the link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selections: Option<Vec<u64>>,
+    #[serde(default, skip_serializing_if = "Skipped::is_empty")]
+    pub skipped: Skipped,
+}
+
+/// Changes whenever the rule may select more than before, or its site is replaced.
+fn selection(rule: &BucketReplicationRule, all: &[BucketReplicationRule], endpoint: &str) -> u64 {
+    let withholds_markers = |other: &&BucketReplicationRule| {
+        rule.has_markers && other.is_enabled && !other.has_markers && other.priority > rule.priority
+    };
+    let exceptions = Vec::from_iter(
+        all.iter()
+            .filter(withholds_markers)
+            .map(|it| it.key_prefix()),
+    );
+    let filter = (rule.key_prefix(), &rule.tags, rule.has_markers, exceptions);
+    xxh3_64(json::encode(&(endpoint, &rule.id, rule.since_ms, filter)).as_bytes())
 }
 
 impl Report {
+    /// Begins a resync if the rules select versions that the queue has not seen, or if the queue has
+    /// had more `gaps`.
+    pub fn plan_resync(
+        &mut self,
+        rules: &[BucketReplicationRule],
+        endpoint: &str,
+        gaps: u64,
+        now_ms: u64,
+    ) {
+        let enabled = || rules.iter().filter(|rule| rule.is_enabled);
+        let existing = enabled().filter(|rule| rule.has_existing == Some(true));
+        let existing = existing.map(|rule| format!("{} {}", rule.id, hex(&rule.since.to_bytes())));
+        let existing = Vec::from_iter(existing);
+        let selections = Vec::from_iter(enabled().map(|rule| selection(rule, rules, endpoint)));
+        let selects_more = match &self.selections {
+            Some(known) => selections.iter().any(|one| !known.contains(one)),
+            // An upgrade alone does not start a scan, whose requests can be costly.
+            None => enabled().any(|rule| rule.since_ms > 0),
+        };
+        if gaps > self.gaps {
+            self.begin_resync(now_ms, true);
+            let may_have_missed = rules.iter().any(|rule| rule.has_deletes);
+            self.skipped
+                .add(SkipReason::Removal, "", may_have_missed.into());
+        } else if selects_more || existing.iter().any(|rule| !self.existing.contains(rule)) {
+            let is_initial = self.resync.is_none() && self.selections.is_none();
+            self.restart_resync(now_ms);
+            self.resync
+                .iter_mut()
+                .for_each(|it| it.is_initial = is_initial);
+        }
+        self.gaps = self.gaps.max(gaps);
+        (self.existing, self.selections) = (existing, Some(selections));
+    }
+
+    /// Begins a resync that was not requested. If a requested one is running, it must still send everything.
+    pub fn restart_resync(&mut self, now_ms: u64) {
+        self.begin_resync(
+            now_ms,
+            self.running().is_some_and(|running| running.is_asked),
+        );
+    }
+
     pub fn fail(&mut self, failed: FailedVersion, is_of_resync: bool) {
         let is_same =
             |known: &&mut FailedVersion| known.key == failed.key && known.version == failed.version;
@@ -88,14 +157,14 @@ impl Report {
         self.remove(|failed| failed.key == key && failed.version == version);
     }
 
-    /// Removes the listed failures of a key, or all failures. Returns how many.
+    /// Removes the listed failures of a key, or all failures and skipped versions. Returns how many.
     pub fn dismiss(&mut self, key: Option<&str>) -> u64 {
         if let Some(key) = key {
             return self.remove(|failed| failed.key == key);
         }
         self.failures.clear();
         self.recounted = 0;
-        std::mem::take(&mut self.failed)
+        std::mem::take(&mut self.failed) + std::mem::take(&mut self.skipped).total()
     }
 
     fn remove(&mut self, is_meant: impl Fn(&FailedVersion) -> bool) -> u64 {
@@ -110,8 +179,11 @@ impl Report {
     /// Also retries the abandoned versions, which stay listed until that succeeds.
     pub(crate) fn begin_resync(&mut self, now_ms: u64, is_asked: bool) {
         self.recounted = self.failed.saturating_sub(self.failures.len() as u64);
+        self.skipped.reset();
+        let earlier = self.resync.as_ref().map_or(0, |earlier| earlier.begun_ms);
         self.resync = Some(Resync {
-            begun_ms: now_ms,
+            // The time identifies the resync.
+            begun_ms: now_ms.max(earlier + 1),
             is_asked,
             ..Resync::default()
         });

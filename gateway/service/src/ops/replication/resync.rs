@@ -8,78 +8,30 @@
 //! * no version is inserted below a newer version of the same key, because S3 has no call for that;
 //! * the saved position never passes a key that is still to be retried, but later keys are
 //!   attempted in the meantime.
+//!
+//! Elsewhere: what is done for each key (`compare`).
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use minikv_base::env::clock;
 use minikv_base::env::task::read_ahead_unordered;
 use minikv_base::jobs::JobError;
-use minikv_cluster::kv::{KvError, Revision};
-use minikv_model::auth::permit::Action;
-use minikv_model::object::replication::BucketReplicationRule;
 
 use super::link::ReplicationLink;
+use super::local::{Keys, LocalKey};
 use super::report::{Report, Resync};
-use super::send::{Cause, VersionToReplicate};
-use super::tries::{Step, Timing};
-use super::worker::hides;
-use crate::ops::version_name::client_id;
-use crate::ops::{OpError, authorize};
+use super::skipped::Skipped;
+use super::tries::Timing;
+use crate::ops::OpError;
 use crate::outbound::client::SendError;
 use crate::outbound::lookahead::EarlyReceiver;
-use crate::store::{ListItem, ListPoint, ListRequest, Version};
 
-const PAGE: u32 = 1_000;
-/// The number of keys processed concurrently.
-const AT_ONCE: usize = 8;
+/// The number of keys processed concurrently. A new key takes two requests, so this is twice a queue's number.
+const AT_ONCE: usize = 32;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const SAVE_INTERVAL: Duration = Duration::from_secs(3);
-
-/// A version or delete marker at the source.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LocalVersion {
-    /// The version ID that clients see.
-    pub name: String,
-    pub revision: Revision,
-    pub is_marker: bool,
-    pub etag: String,
-}
-
-impl LocalVersion {
-    pub fn source<'a>(&'a self, key: &'a str) -> VersionToReplicate<'a> {
-        VersionToReplicate {
-            key,
-            version: &self.name,
-            revision: self.revision,
-        }
-    }
-
-    fn of(version: &Version) -> LocalVersion {
-        LocalVersion {
-            name: client_id(version),
-            revision: version.revision(),
-            is_marker: version.is_delete_marker,
-            etag: version.new.etag.clone(),
-        }
-    }
-}
-
-/// A key with all its versions, newest first.
-struct Key {
-    name: String,
-    versions: Vec<LocalVersion>,
-}
-
-impl Key {
-    fn new(name: String, versions: Vec<LocalVersion>) -> Key {
-        Key { name, versions }
-    }
-}
-
-type Keys = VecDeque<Key>;
 
 impl ReplicationLink {
     /// Runs until the scan is complete or another resync is requested.
@@ -90,6 +42,8 @@ impl ReplicationLink {
         // Keys up to this one have had an early attempt. `None` once all have.
         let mut ahead = Some(String::new());
         let mut has_rechecked = false;
+        // What was skipped since the last save. It is saved with the position, so that it counts once.
+        let mut skipped = Skipped::default();
         loop {
             let page = self.page(&resync.after).await;
             let Some((mut keys, is_last)) = job.report(page.map_err(JobError::transient)) else {
@@ -103,7 +57,9 @@ impl ReplicationLink {
                 .map(|ahead| ahead.max(last.clone().unwrap_or_default()));
             loop {
                 let count = keys.len();
-                let mut done = self.try_keys(&mut keys, &mut resync, Timing::InOrder).await;
+                let mut done = self
+                    .try_keys(&mut keys, &mut resync, &mut skipped, Timing::InOrder)
+                    .await;
                 resync.keys += (count - keys.len()) as u64;
                 if is_last && done.is_ok() {
                     done = self.recheck_all().await;
@@ -117,7 +73,7 @@ impl ReplicationLink {
                 if resync.error.is_none() {
                     break;
                 }
-                if !self.save_walk(&resync).await {
+                if !self.save_walk(&resync, &mut Skipped::default()).await {
                     return;
                 }
                 let paused_at = clock::now();
@@ -137,7 +93,7 @@ impl ReplicationLink {
             }
             if is_last || saved_at.elapsed() >= SAVE_INTERVAL {
                 saved_at = clock::now();
-                if !self.save_walk(&resync).await {
+                if !self.save_walk(&resync, &mut skipped).await {
                     return;
                 }
             }
@@ -148,17 +104,22 @@ impl ReplicationLink {
     }
 
     /// Returns `false` if another resync was requested.
-    async fn save_walk(&self, resync: &Resync) -> bool {
+    async fn save_walk(&self, resync: &Resync, skipped: &mut Skipped) -> bool {
         let is_same = |known: &Resync| known.begun_ms == resync.begun_ms;
         loop {
             let kv = self.ctx.outbound().kv();
             let saved = Report::change(kv, &self.name, |report| {
                 if report.resync.as_ref().is_some_and(is_same) {
                     report.resync = Some(resync.clone());
+                    report.skipped.add_all(skipped);
                 }
             });
             match saved.await {
-                Ok(report) => return report.resync.as_ref().is_some_and(is_same),
+                Ok(report) => {
+                    *skipped = Skipped::default();
+                    self.set_listed(&report);
+                    return report.resync.as_ref().is_some_and(is_same);
+                }
                 // Completion must be recorded, or the next node to run this link would resume in
                 // the middle of the scan.
                 Err(_) if resync.ended_ms > 0 => clock::sleep(SHORTEST_PAUSE).await,
@@ -183,7 +144,7 @@ impl ReplicationLink {
             let last = keys.back().filter(|_| !is_last).map(|key| key.name.clone());
             // The scan reports the error if it recurs when it reaches this page.
             let has_failed = self
-                .try_keys(&mut keys, resync, Timing::Early)
+                .try_keys(&mut keys, resync, &mut Skipped::default(), Timing::Early)
                 .await
                 .is_err();
             if self.may_accept_others() {
@@ -201,17 +162,19 @@ impl ReplicationLink {
         &self,
         keys: &mut Keys,
         resync: &mut Resync,
+        skipped: &mut Skipped,
         timing: Timing,
     ) -> Result<(), SendError> {
-        let cause = Cause::Walk {
-            is_asked: resync.is_asked,
-        };
-        let tried = stream::iter(std::mem::take(keys)).map(|key| self.try_key(key, cause, timing));
+        let scan = &resync.clone();
+        let tried = stream::iter(std::mem::take(keys)).map(|key| self.try_key(key, scan, timing));
         let mut result = Ok(());
         read_ahead_unordered(tried, AT_ONCE, async |mut tried| {
             while let Some((key, sent)) = tried.next().await {
                 match sent {
-                    Ok(sent) => resync.sent += sent,
+                    Ok((sent, of_key)) => {
+                        resync.sent += sent;
+                        skipped.add_all(&of_key);
+                    }
                     Err(error) => {
                         keys.push_back(key);
                         result = Err(error);
@@ -225,161 +188,16 @@ impl ReplicationLink {
 
     async fn try_key(
         &self,
-        key: Key,
-        cause: Cause<'_>,
+        key: LocalKey,
+        scan: &Resync,
         timing: Timing,
-    ) -> (Key, Result<u64, SendError>) {
+    ) -> (LocalKey, Result<(u64, Skipped), SendError>) {
         let _turn = self.turn(key.name.as_bytes()).await;
         let _slot = self.site.bulk.acquire().await;
-        let sent = Box::pin(self.bring_up(&key.name, &key.versions, cause, timing)).await;
+        let sent = Box::pin(self.compare_key(&key, scan, timing)).await;
         if sent.is_ok() && timing == Timing::InOrder {
             self.tries.lock().forget_resync(Some(&key.name));
         }
         (key, sent)
     }
-
-    /// Sends the versions that the destination is missing, and returns how many. `versions` is
-    /// ordered newest first.
-    pub(crate) async fn bring_up(
-        &self,
-        key: &str,
-        versions: &[LocalVersion],
-        cause: Cause<'_>,
-        timing: Timing,
-    ) -> Result<u64, SendError> {
-        let wants =
-            |rule: &BucketReplicationRule| cause.counts(rule) && rule.has_key(key.as_bytes());
-        if versions.is_empty() || !self.rules().iter().any(wants) {
-            return Ok(0);
-        }
-        let Some(attempt) = self.tries.lock().begin(key, Step::Compare, timing) else {
-            return Ok(0);
-        };
-        let there = self.there(key).await;
-        let Some(there) = self
-            .settle(versions[0].source(key), &attempt, there)
-            .await?
-        else {
-            return Ok(0);
-        };
-        let mut markers = there.markers;
-        let mut sent = 0;
-        let missing = versions.iter().rev();
-        for version in missing.filter(|version| Some(version.revision) > there.newest) {
-            if version.is_marker && markers > 0 {
-                markers -= 1;
-                continue;
-            }
-            if self.bring(key, version, cause, timing).await? {
-                sent += 1;
-                // The version just sent is newer than the destination's existing delete markers.
-                // Later markers must therefore be sent, or the object would reappear.
-                markers = 0;
-            }
-        }
-        Ok(sent)
-    }
-
-    async fn bring(
-        &self,
-        key: &str,
-        version: &LocalVersion,
-        cause: Cause<'_>,
-        timing: Timing,
-    ) -> Result<bool, SendError> {
-        let (source, step) = (version.source(key), Step::Resend(version.revision));
-        let Some(mut attempt) = self.tries.lock().begin(key, step, timing) else {
-            return Ok(false);
-        };
-        let sent = if !version.is_marker {
-            self.send(source, cause, &mut attempt).await
-        } else if hides(&self.rules(), key.as_bytes(), cause) {
-            self.hide(key).await
-        } else {
-            Ok(false)
-        };
-        let is_sent = self.settle(source, &attempt, sent).await? == Some(true);
-        if is_sent {
-            self.unlist(source).await?;
-        }
-        Ok(is_sent)
-    }
-
-    async fn scan(
-        &self,
-        request: ListRequest,
-    ) -> Result<(Vec<Version>, Option<ListPoint>), OpError> {
-        let (caller, bucket) = (self.reader(), self.bucket_ref());
-        let action = Action::ListBucketVersions;
-        let opened = authorize::open(&self.ctx, &caller, action, &bucket, None).await?;
-        let failed = |error: KvError| OpError::kv(error, &bucket.name, "");
-        let scanned = opened
-            .store()
-            .scan_bounded(&opened, request)
-            .await
-            .map_err(failed)?;
-        let versions = scanned.items.into_iter().filter_map(|item| match item {
-            ListItem::Version(version) => Some(*version),
-            ListItem::Prefix(_) => None,
-        });
-        Ok((versions.collect(), scanned.next))
-    }
-
-    /// Returns the keys that follow `after`, and whether this is the last page.
-    async fn page(&self, after: &str) -> Result<(Keys, bool), OpError> {
-        let request = ListRequest {
-            after: after.to_owned().into(),
-            max: PAGE,
-            versions: true,
-            ..ListRequest::default()
-        };
-        let (versions, next) = self.scan(request).await?;
-        let mut keys = by_key(&versions);
-        if next.is_some()
-            && let Some(Key { name: last, .. }) = keys.pop_back()
-        {
-            // The page may end partway through this key's versions.
-            if keys.is_empty() {
-                let all = self.versions_here(&last).await?;
-                keys.push_back(Key::new(last, all));
-            }
-        }
-        Ok((keys, next.is_none()))
-    }
-
-    /// All versions of a key, newest first.
-    pub async fn versions_here(&self, key: &str) -> Result<Vec<LocalVersion>, OpError> {
-        let (mut found, mut from) = (Vec::new(), ListPoint::default());
-        loop {
-            let request = ListRequest {
-                prefix: key.to_owned().into(),
-                after: from.after,
-                after_version: from.after_version,
-                after_hidden: from.after_hidden,
-                max: PAGE,
-                versions: true,
-                ..ListRequest::default()
-            };
-            let (versions, next) = self.scan(request).await?;
-            let is_meant = |version: &&Version| version.key == key.as_bytes();
-            let here = versions.iter().take_while(is_meant);
-            let before = found.len();
-            found.extend(here.map(LocalVersion::of));
-            match next {
-                // Other keys may share this prefix.
-                Some(next) if found.len() - before == versions.len() => from = next,
-                _ => return Ok(found),
-            }
-        }
-    }
-}
-
-fn by_key(versions: &[Version]) -> Keys {
-    let same = versions.chunk_by(|one, next| one.key == next.key);
-    let key = |versions: &[Version]| {
-        let key = versions.first().map(|version| &*version.key);
-        let key = String::from_utf8_lossy(key.unwrap_or_default()).into_owned();
-        Key::new(key, versions.iter().map(LocalVersion::of).collect())
-    };
-    same.map(key).collect()
 }

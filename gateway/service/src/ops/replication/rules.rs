@@ -1,11 +1,11 @@
 //! GetBucketReplication, PutBucketReplication, DeleteBucketReplication.
 //!
 //! Always true:
-//! * a rule is accepted only if its destination bucket exists, has versioning enabled and, as far
-//!   as the destination reports, does not replicate back to this bucket;
+//! * a new destination is accepted only if it exists, has versioning enabled and, as far
+//!   as it reports, does not replicate back to this bucket;
 //! * a bucket gets a new destination only if no other tenant has had it;
 //! * a new rule starts at the moment it is set, and an existing rule continues from its current
-//!   position even if it was modified.
+//!   position even if it was modified or disabled.
 
 use std::collections::BTreeMap;
 
@@ -95,15 +95,26 @@ pub async fn put_bucket_replication(
             rule.clone_from(known);
             continue;
         }
-        if !stores.contains_key(&to) {
-            let own = bucket.store().kv().store_id().await.map_err(failed)?;
-            let store =
-                ask_destination(ctx, &to, &bucket, &format!("{own}/{}", bucket.name)).await?;
-            stores.insert(to.clone(), store);
+        // A rule can be edited or disabled while its site is down.
+        let rival = known
+            .iter()
+            .find(|it| it.destination().is_ok_and(|own| own == to));
+        if let Some(rival) = rival {
+            rule.store.clone_from(&rival.store);
+        } else {
+            if !stores.contains_key(&to) {
+                let own = bucket.store().kv().store_id().await.map_err(failed)?;
+                let own = format!("{own}/{}", bucket.name);
+                stores.insert(to.clone(), ask_destination(ctx, &to, &bucket, &own).await?);
+            }
+            rule.store = stores.get(&to).cloned().flatten();
         }
-        rule.store = stores.get(&to).cloned().flatten();
+        rule.since_ms = ctx.now_ms();
         if let Some(before) = known.iter().find(|known| rule.goes_on_from(known)) {
             rule.since = before.since.clone();
+            if rule.has_same_filter(before) && before.since_ms > 0 {
+                rule.since_ms = before.since_ms;
+            }
             continue;
         }
         rule.since = match &now {

@@ -8,13 +8,15 @@
 //! Always true:
 //! * data is streamed, not buffered in memory. Encrypted and compressed objects are sent as
 //!   plaintext over the site's connection;
-//! * the destination verifies the data against the checksum computed when the version was written
-//!   at the source. If it does not support that algorithm, it verifies the MD5 of each part;
+//! * the destination gets the MD5 of each body, and the checksum computed when the version was written
+//!   at the source, unless it rejects that algorithm;
+//! * the replica of an encrypted version is encrypted, unless the site is defined otherwise;
 //! * a failed upload leaves no parts behind.
 
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -24,22 +26,28 @@ use http::{HeaderMap, Method};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use minikv_base::env::task::{Outputs, read_ahead};
+use minikv_base::types::preserved::Preserved;
 use minikv_cluster::kv::{KeyChange, KvError, Revision};
 use minikv_model::object::checksum::{Algorithm, Checksum, ChecksumKind, RunningChecksum};
+use minikv_model::object::encryption::Guard;
+use minikv_model::object::etag::unhex;
 use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::replica::is_tagged_replica;
 use minikv_model::object::replication::{BucketReplicationRule, rule_for};
 use parking_lot::Mutex;
 
+use super::capabilities::LockSupport;
 use super::failure::ReplicateError;
 use super::headers::ReplicaHeaders;
 use super::link::ReplicationLink;
+use super::local::is_locked;
+use super::skipped::SkipReason;
 use super::tries::Attempt;
 use crate::ops::head_object::{FoundObject, find, permit};
 use crate::ops::version::{parts_of, tags_of};
-use crate::ops::{GetObject, ObjectHead, OpError, get_object};
+use crate::ops::{GetObject, ObjectHead, OpError, get_object, head_object};
 use crate::outbound::client::{Outgoing, whole};
-use crate::outbound::copy::part_size;
+use crate::outbound::copy::{ENCRYPTION, part_size};
 use crate::outbound::multipart::{RemoteUpload, SentPart};
 use crate::outbound::slots::MAX_SMALL_BODY;
 use crate::outbound::store::{StoreRequest, StoreResponse};
@@ -67,16 +75,18 @@ pub struct VersionToReplicate<'a> {
 pub enum Cause<'a> {
     /// A write or a delete marker. Rules that existed at that time apply.
     Change(&'a KeyChange),
-    /// A resync. All rules apply if it was requested; otherwise only those that replicate existing
-    /// objects.
-    Walk { is_asked: bool },
+    /// A resync, for a version that was written at this time. All rules apply if it was requested.
+    Walk { is_asked: bool, written_ms: u64 },
 }
 
 impl Cause<'_> {
     pub fn counts(self, rule: &BucketReplicationRule) -> bool {
         match self {
             Cause::Change(change) => rule.since.is_before(change),
-            Cause::Walk { is_asked } => is_asked || rule.has_existing == Some(true),
+            Cause::Walk {
+                is_asked,
+                written_ms,
+            } => is_asked || rule.is_due_for(written_ms),
         }
     }
 }
@@ -121,6 +131,8 @@ struct Upload<'a> {
     size: u64,
     /// The object's checksum, if the upload was created with its algorithm. Every part then needs a checksum, too.
     checksum: Option<&'a Checksum>,
+    /// The MD5 of each part, if it is known.
+    md5s: &'a [Option<[u8; 16]>],
 }
 
 /// The byte range of a part. Parts are numbered from 1.
@@ -199,10 +211,16 @@ impl ReplicationLink {
             return Ok(false);
         };
         self.require_versioning().await?;
-        let lock = match head.lock.retention.is_some() || head.lock.hold.is_some() {
-            true if self.takes_locks().await? => Some(&head.lock),
-            _ => None,
-        };
+        let now_ms = self.ctx.outbound().kv().clock().cautious_ms();
+        let loses_lock =
+            is_locked(&head.lock, now_ms) && self.lock_support().await? == LockSupport::Off;
+        let guard = head.record.guard();
+        let needs_encryption = self.needs_encryption(guard);
+        let encryption = self.encryption_for(guard).await?;
+        if encryption.is_some() && self.ignores_encryption.load(Ordering::Relaxed) {
+            attempt.upload_bytes = Some(head.size);
+            return Err(ReplicateError::NotEncrypted);
+        }
         let bucket = &self.to.bucket;
         let mark = self.origin.mark(source.revision, bucket, source.key);
         let class = rule
@@ -212,25 +230,47 @@ impl ReplicationLink {
         let mut sent = ReplicaHeaders {
             record: &head.record,
             tags: &tags,
-            lock,
+            lock: (!loses_lock).then_some(&head.lock),
+            encryption,
             storage_class: class.filter(|class| !self.rejected_classes.lock().contains(*class)),
             mark: &mark,
             is_mark_a_tag: false,
         };
         let parts = parts_of(&access.bucket, &version).await?;
+        let shows_md5 = guard.is_none_or(Guard::shows_md5);
+        let md5_in = |etag: &str| unhex::<16>(etag).filter(|_| shows_md5);
+        let md5s = Vec::from_iter(parts.iter().map(|part| md5_in(&part.etag)));
+        // Another store's ETag can look like an MD5 without being one.
+        let md5 = md5_in(&head.etag).filter(|_| !Preserved::is_in(&version.new.meta));
         let parts = parts.iter().map(|part| part.number).collect();
         let cut = ReplicaPartPlan::of(parts, head.size, head.record.checksum.as_ref());
         attempt.upload_bytes = Some(head.size);
-        loop {
+        if loses_lock {
+            // This comes first, because a later attempt may find that the replica exists.
+            self.skip(SkipReason::Lock, source.key).await?;
+        }
+        let own = head.record.checksum.as_ref();
+        let mut checksum = own.filter(|sum| {
+            let rejected = self.rejected_checksums.lock();
+            !rejected.contains(sum.algorithm.name())
+        });
+        let stored = loop {
             let headers = sent.headers(self.ctx.outbound().kv().clock().cautious_ms())?;
             let done = match &cut {
-                None => self.put(source, &head, headers).await,
-                Some(cut) => self.upload(source, &head, headers, cut).await,
+                None => self.put(source, &head, headers, (md5, checksum)).await,
+                Some(cut) => {
+                    self.upload(source, &head, headers, cut, (&md5s, checksum))
+                        .await
+                }
             };
-            let Err(ReplicateError::Store(error)) = &done else {
-                return done.map(|()| true);
+            let error = match done {
+                Ok(stored) => break stored,
+                Err(error) => error,
             };
-            match (error.code(), sent.storage_class) {
+            let ReplicateError::Store(refusal) = &error else {
+                return Err(error);
+            };
+            match (refusal.code(), sent.storage_class) {
                 ("MetadataTooLarge", _) if !sent.is_mark_a_tag && tags.len() < MAX_TAGS => {
                     sent.is_mark_a_tag = true
                 }
@@ -240,9 +280,50 @@ impl ReplicationLink {
                     }
                     sent.storage_class = None;
                 }
-                _ => return done.map(|()| true),
+                // The data is damaged, which is no reason to check it less.
+                ("BadDigest" | "XAmzContentChecksumMismatch", _) => return Err(error),
+                _ if checksum.is_some() && error.is_unsupported() => checksum = None,
+                ("NotImplemented", _) if sent.encryption.is_some() => {
+                    return Err(ReplicateError::NotEncrypted);
+                }
+                _ => return Err(error),
             }
+        };
+        if let (Some(sum), None) = (own, checksum) {
+            self.rejected_checksums.lock().insert(sum.algorithm.name());
         }
+        if needs_encryption && stored.header(ENCRYPTION).is_none() {
+            self.reject_if_unencrypted(source.key, &stored, &sent)
+                .await?;
+        }
+        Ok(true)
+    }
+
+    /// Removes a replica that the site has just stored, unless it is encrypted.
+    async fn reject_if_unencrypted(
+        &self,
+        key: &str,
+        stored: &StoreResponse,
+        sent: &ReplicaHeaders<'_>,
+    ) -> Result<(), ReplicateError> {
+        let id = stored.header("x-amz-version-id");
+        // Not every store repeats the header in its response to a write.
+        if self.head(key, id).await?.header(ENCRYPTION).is_some() {
+            return Ok(());
+        }
+        if sent.encryption.is_some() {
+            self.ignores_encryption.store(true, Ordering::Relaxed);
+        } else {
+            self.forget_default_encryption().await;
+        }
+        let is_removed = match id {
+            Some(id) => self.delete_version(key, id).await.is_ok(),
+            None => false,
+        };
+        if is_removed {
+            return Err(ReplicateError::NotEncrypted);
+        }
+        self.skip(SkipReason::Unencrypted, key).await
     }
 
     async fn put(
@@ -250,19 +331,27 @@ impl ReplicationLink {
         source: VersionToReplicate<'_>,
         head: &ObjectHead,
         headers: HeaderMap,
-    ) -> Result<(), ReplicateError> {
+        (md5, checksum): (Option<[u8; 16]>, Option<&Checksum>),
+    ) -> Result<StoreResponse, ReplicateError> {
         let _slot = if head.size > MAX_SMALL_BODY {
             Some(self.site.streams.acquire().await)
         } else {
             None
         };
-        let found = get_object(&self.ctx, &self.reader(), self.get(source)).await?;
-        let mut ask = StoreRequest::key(Method::PUT, &self.to.bucket, source.key).headers(headers);
-        if let Some(sum) = &head.record.checksum {
+        let (asked, mut ask) = (
+            self.get(source),
+            StoreRequest::key(Method::PUT, &self.to.bucket, source.key),
+        );
+        let md5 = match md5 {
+            Some(md5) => BASE64.encode(md5),
+            None => self.checksum_of(&asked, Algorithm::Md5).await?,
+        };
+        ask = ask.headers(headers).header("content-md5", &md5);
+        if let Some(sum) = checksum {
             ask = ask.header(sum.algorithm.header(), &sum.text());
         }
-        self.stream(ask, found.content, source.key).await?;
-        Ok(())
+        let found = get_object(&self.ctx, &self.reader(), asked).await?;
+        self.stream(ask, found.content, source.key).await
     }
 
     async fn upload(
@@ -271,37 +360,20 @@ impl ReplicationLink {
         head: &ObjectHead,
         headers: HeaderMap,
         cut: &ReplicaPartPlan,
-    ) -> Result<(), ReplicateError> {
+        (md5s, checksum): (&[Option<[u8; 16]>], Option<&Checksum>),
+    ) -> Result<StoreResponse, ReplicateError> {
         let (bucket, key) = (&self.to.bucket, source.key);
-        let create = |checksum: Option<&Checksum>| {
-            let checksum = checksum.map(|sum| (sum.algorithm, Some(sum.kind.name())));
-            let create: StoreRequest = RemoteUpload::begin(bucket, key, checksum);
-            self.ask(create.headers(headers.clone()))
-        };
-        let mut checksum = head.record.checksum.as_ref();
-        let mut created = create(checksum).await;
-        // Not every store supports every algorithm.
-        let unsupported = [
-            "InvalidArgument",
-            "InvalidRequest",
-            "InvalidRequestParameter",
-            "NotImplemented",
-        ];
-        if checksum.is_some()
-            && created
-                .as_ref()
-                .is_err_and(|error| unsupported.contains(&error.code()))
-        {
-            checksum = None;
-            created = create(None).await;
-        }
-        let remote = RemoteUpload::parse(bucket, key, &created?.body)?;
+        let named = checksum.map(|sum| (sum.algorithm, Some(sum.kind.name())));
+        let create: StoreRequest = RemoteUpload::begin(bucket, key, named);
+        let created = self.ask(create.headers(headers)).await?;
+        let remote = RemoteUpload::parse(bucket, key, &created.body)?;
         let upload = Upload {
             source,
             remote: &remote,
             cut,
             size: head.size,
             checksum,
+            md5s,
         };
         let done = self.send_parts(upload).await;
         if done.is_err()
@@ -313,7 +385,7 @@ impl ReplicationLink {
         done
     }
 
-    async fn send_parts(&self, upload: Upload<'_>) -> Result<(), ReplicateError> {
+    async fn send_parts(&self, upload: Upload<'_>) -> Result<StoreResponse, ReplicateError> {
         let mut parts: Vec<BoxFuture<'_, Result<SentPart, ReplicateError>>> = Vec::new();
         for index in 0..upload.cut.numbers.len() {
             parts.push(Box::pin(self.part(upload, index)));
@@ -326,8 +398,7 @@ impl ReplicationLink {
                 .header(sum.algorithm.header(), &sum.text())
                 .header("x-amz-checksum-type", sum.kind.name());
         }
-        self.ask(end).await?;
-        Ok(())
+        Ok(self.ask(end).await?)
     }
 
     /// Sends a part and returns its entry for the part list.
@@ -343,15 +414,17 @@ impl ReplicationLink {
         }
     }
 
-    /// Reads a part only to compute its checksum, which must be known before the part is sent.
+    /// Reads a body only to compute its checksum, which must be known before it is sent. Returns base64.
     async fn checksum_of(
         &self,
-        content: ContentBytes,
+        asked: &GetObject,
         algorithm: Algorithm,
-        key: &str,
-    ) -> Result<Vec<u8>, ReplicateError> {
-        let mut running = RunningChecksum::new(algorithm);
-        match content {
+    ) -> Result<String, ReplicateError> {
+        let (mut running, key) = (RunningChecksum::new(algorithm), &asked.key);
+        match get_object(&self.ctx, &self.reader(), asked.clone())
+            .await?
+            .content
+        {
             ContentBytes::Bytes(bytes) => running.update(&bytes),
             ContentBytes::Stream {
                 first, mut rest, ..
@@ -363,7 +436,7 @@ impl ReplicationLink {
                 }
             }
         }
-        Ok(running.finish())
+        Ok(BASE64.encode(running.finish()))
     }
 
     async fn try_part(&self, upload: Upload<'_>, index: usize) -> Result<SentPart, ReplicateError> {
@@ -377,28 +450,27 @@ impl ReplicationLink {
                 asked.range = Some(RequestedRange::FromTo(bytes.start, bytes.end - 1));
             }
         }
-        let reader = self.reader();
-        let mut found = get_object(&self.ctx, &reader, asked.clone()).await?;
-        let algorithm = upload.checksum.map_or(Algorithm::Md5, |sum| sum.algorithm);
-        let text = match found.head.part_checksum.take() {
-            Some(sum) if sum.algorithm == algorithm => sum.text(),
-            _ => {
-                let sum = self.checksum_of(found.content, algorithm, key).await?;
-                found = get_object(&self.ctx, &reader, asked).await?;
-                BASE64.encode(sum)
-            }
+        let md5 = match upload.md5s.get(index).copied().flatten() {
+            Some(md5) => BASE64.encode(md5),
+            None => self.checksum_of(&asked, Algorithm::Md5).await?,
         };
-        let header = upload
-            .checksum
-            .map_or("content-md5", |_| algorithm.header());
-        let ask = upload
-            .remote
-            .part::<StoreRequest>(index)
-            .header(header, &text);
+        let mut ask = upload.remote.part::<StoreRequest>(index);
+        let mut checksum = None;
+        if let Some(algorithm) = upload.checksum.map(|sum| sum.algorithm) {
+            let head = head_object(&self.ctx, &self.reader(), asked.clone()).await?;
+            let text = match head.part_checksum {
+                Some(sum) if sum.algorithm == algorithm => sum.text(),
+                _ => self.checksum_of(&asked, algorithm).await?,
+            };
+            ask = ask.header(algorithm.header(), &text);
+            checksum = Some((algorithm, text));
+        }
+        let found = get_object(&self.ctx, &self.reader(), asked).await?;
+        let ask = ask.header("content-md5", &md5);
         let answer = self.stream(ask, found.content, key).await?;
         Ok(SentPart {
             etag: answer.header("etag").unwrap_or_default().to_owned(),
-            checksum: upload.checksum.map(|_| (algorithm, text)),
+            checksum,
         })
     }
 }

@@ -57,10 +57,6 @@ fn invalid(error: ReplicationRuleError) -> OpError {
     })
 }
 
-fn prefix_of(rule: &BucketReplicationRule) -> &str {
-    rule.prefix.as_deref().unwrap_or_default()
-}
-
 /// Adds `new` below the other rules for its destination, unless one of them has the same filter.
 fn insert(rules: &mut Vec<BucketReplicationRule>, mut new: BucketReplicationRule) {
     let rivals = || {
@@ -68,7 +64,7 @@ fn insert(rules: &mut Vec<BucketReplicationRule>, mut new: BucketReplicationRule
             .iter()
             .filter(|rule| rule.is_enabled && rule.destination() == new.destination())
     };
-    if rivals().any(|rule| rule.tags.is_empty() && prefix_of(rule) == prefix_of(&new)) {
+    if rivals().any(|rule| rule.tags.is_empty() && rule.key_prefix() == new.key_prefix()) {
         return;
     }
     let lowest = rivals().map(|rule| rule.priority).min().unwrap_or(i32::MAX);
@@ -123,6 +119,7 @@ pub async fn add_replication(
         put_bucket_versioning(ctx, caller, &request.bucket, Versioning::Enabled).await?;
         done.enabled_versioning = true;
     }
+    rule.since_ms = ctx.now_ms();
     rule.since = kv.feed_now().await.map_err(failed)?;
     done.rules = edit_rules(ctx, &bucket, &|rules| insert(rules, rule.clone())).await?;
     Ok(done)
@@ -141,7 +138,7 @@ pub async fn remove_replication(
             && request
                 .prefix
                 .as_deref()
-                .is_none_or(|prefix| prefix == prefix_of(rule))
+                .is_none_or(|prefix| prefix == rule.key_prefix())
     };
     let rules = edit_rules(ctx, &bucket, &|rules| {
         rules.retain(|rule| !is_selected(rule))
@@ -201,8 +198,7 @@ async fn prepare_destination(
         Ok(found) if found.xml().text_of("Status") == "Enabled" => return Ok(done),
         Ok(_) => {}
         Err(error) if error.code() == "NoSuchBucket" => {
-            let (definition, _) = ctx.outbound().read_site(site).await.map_err(unusable)?;
-            let create = create_request(bucket, &definition.region, source.lock.is_some());
+            let create = create_request(bucket, &store.region(bucket), source.lock.is_some());
             match store.call(create).await {
                 Err(error) if error.code() != "BucketAlreadyOwnedByYou" => {
                     return Err(failed("create", error));

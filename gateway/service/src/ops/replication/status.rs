@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::report::{self, FailedVersion, Report, Resync};
 use super::runner::{LinkSpec, wanted};
+use super::skipped::SkippedLine;
 use super::worker::wants;
 use crate::ops::OpContext;
 use crate::outbound::progress;
@@ -32,7 +33,10 @@ pub struct LinkLine {
     pub destination: String,
     /// The rule IDs.
     pub rules: Vec<String>,
-    /// Changes that are not replicated yet, counted up to 10,000.
+    /// The IDs of the rules that are disabled.
+    #[serde(default)]
+    pub disabled_rules: Vec<String>,
+    /// Changes that are not replicated yet, counted up to 10,000. At least 1 until a resync has ended.
     pub waiting: u64,
     /// The time of the oldest pending change.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,6 +48,12 @@ pub struct LinkLine {
     pub failed: u64,
     /// As many of them as fit in 32 KiB, oldest first.
     pub failures: Vec<FailedVersion>,
+    /// Versions that differ at the destination for another reason, until a resync counts them again or
+    /// they are dismissed.
+    #[serde(default)]
+    pub skipped: u64,
+    #[serde(default)]
+    pub skip_reasons: Vec<SkippedLine>,
     /// The most recent resync of existing objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resync: Option<Resync>,
@@ -72,11 +82,11 @@ pub async fn link_page(
     })
 }
 
-/// The site, the saved status and the number of rejected versions of each link on the first page.
-/// Unlike `link_page`, it reads no changes.
+/// The site and the saved status of each link on the first page, and whether it has rejected or
+/// skipped versions. Unlike `link_page`, it reads no changes.
 pub async fn first_links(
     ctx: &OpContext,
-) -> Result<Vec<(String, progress::DeliveryStatus, u64)>, ChangeError> {
+) -> Result<Vec<(String, progress::DeliveryStatus, bool)>, ChangeError> {
     let window = ListWindow {
         rows: BUCKETS_PER_PAGE,
         ..ListWindow::FIRST
@@ -87,7 +97,8 @@ pub async fn first_links(
     for (name, wanted) in wanted(buckets.items) {
         reads.push(async move {
             let row = kv.shared_row(report::TABLE, name.as_bytes()).await?;
-            let failed = row.map_or(0, |row| Report::decode(&row.value).failed);
+            let report = row.map(|row| Report::decode(&row.value));
+            let failed = report.is_some_and(|it| it.failed > 0 || it.skipped.has_unwanted());
             let (progress, _) = progress::read(kv, &name).await?;
             Ok((wanted.to.site, progress.unwrap_or_default().status, failed))
         });
@@ -102,31 +113,45 @@ async fn line(
     watermark: &Watermark,
 ) -> Result<LinkLine, ChangeError> {
     let kv = ctx.outbound().kv();
-    let row = kv.shared_row(report::TABLE, name.as_bytes()).await?;
-    let report = row
-        .map(|row| Report::decode(&row.value))
-        .unwrap_or_default();
+    // The position comes first, because it passes a change only after the report has it.
     let (progress, _) = watermark.resume(kv, name).await?;
     let (waiting, since_ms) = waiting(kv, wanted, &progress).await?;
+    let row = kv.shared_row(report::TABLE, name.as_bytes()).await?;
+    let mut report = row
+        .map(|row| Report::decode(&row.value))
+        .unwrap_or_default();
     // An unusable site has no delivery queue to report the error.
     let error = match ctx
         .outbound()
         .site_for(&wanted.to.site, wanted.bucket.tenant)
         .await
     {
-        Ok(_) => progress.status.error.filter(|_| waiting > 0),
+        Ok((_, site)) => {
+            // The leader may not have started a resync that is due.
+            report.plan_resync(
+                &wanted.rules,
+                &site.endpoint,
+                progress.status.gaps,
+                ctx.now_ms(),
+            );
+            progress.status.error.filter(|_| waiting > 0)
+        }
         Err(error) => Some(error.to_string()),
     };
+    let disabled = wanted.rules.iter().filter(|rule| !rule.is_enabled);
     Ok(LinkLine {
         bucket: wanted.bucket.name.clone(),
         site: wanted.to.site.clone(),
         destination: wanted.to.bucket.clone(),
         rules: wanted.rules.iter().map(|rule| rule.id.clone()).collect(),
-        waiting,
+        disabled_rules: disabled.map(|rule| rule.id.clone()).collect(),
+        waiting: waiting.max(report.running().is_some().into()),
         waiting_since: since_ms.map(rfc3339),
         error,
         failed: report.failed,
         failures: report.failures,
+        skipped: report.skipped.total(),
+        skip_reasons: report.skipped.lines(),
         resync: report.resync,
     })
 }
@@ -143,18 +168,19 @@ async fn waiting(
     };
     let mut after = progress.token.later(&super::link::beginning(&wanted.rules));
     let (mut count, mut since_ms) = (0, None);
+    // While all rules are disabled, their changes wait.
+    let mut rules = wanted.rules.clone();
+    if !rules.iter().any(|rule| rule.is_enabled) {
+        rules.iter_mut().for_each(|rule| rule.is_enabled = true);
+    }
     loop {
         let page = match kv.changes(&after, &filter, PAGE).await {
             Ok(page) => page,
             // The delivery queue will start a resync.
-            Err(ChangesError::TooOld) => return Ok((count, since_ms)),
+            Err(ChangesError::TooOld) => return Ok((count.max(1), since_ms)),
             Err(ChangesError::Kv(error)) => return Err(error.into()),
         };
-        for change in page
-            .changes
-            .iter()
-            .filter(|change| wants(&wanted.rules, change))
-        {
+        for change in page.changes.iter().filter(|change| wants(&rules, change)) {
             count += 1;
             since_ms =
                 Some(since_ms.map_or(change.time_ms, |since: u64| since.min(change.time_ms)));
@@ -178,7 +204,7 @@ async fn link_names(kv: &Kv, bucket: &str) -> Result<Vec<String>, ChangeError> {
     Ok(links.into_keys().collect())
 }
 
-/// Stops reporting the failures of a bucket, or of one key. Returns how many there were.
+/// Stops reporting the failures and skipped versions of a bucket, or the failures of one key. Returns how many there were.
 pub async fn dismiss_failures(
     ctx: &OpContext,
     bucket: &str,

@@ -26,8 +26,7 @@ use minikv_client::exit::{Exit, Failure};
 use minikv_client::output::{Output, visible};
 use minikv_client::{CliClient, ClientCall};
 
-const REMOVE_TOO: &str =
-    "remove at the destination what was removed in MinIO; an import deletes nothing";
+const REMOVE_TOO: &str = "remove at the destination what was removed in MinIO";
 
 pub struct IamImport<'a> {
     admin: CliClient,
