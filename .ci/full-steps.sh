@@ -330,6 +330,12 @@ step_minio_history() {
   with_clients python compat-tests/other_stores/migration/source_changes.py "$minikv"
 }
 
+step copies-seeds foreground 20 more-tools
+step_copies_seeds() {
+  with_clients python -m other_stores.model.run "$minikv" --first 100 --seeds 200
+  with_clients python -m other_stores.model.run "$minikv" --first 300 --seeds 50 --minio
+}
+
 step other-stores foreground 2 release
 step_other_stores() {
   [ -x "$cache/stores/bin/weed" ] || micromamba create -y -q -p "$cache/stores" -c conda-forge garage=2.2.0 seaweedfs=4.18 >/dev/null

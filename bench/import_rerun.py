@@ -1,4 +1,4 @@
-"""Compares an import from MinIO that has nothing to copy with `mc mirror`, and fails if it takes over twice as long.
+"""Compares an import from MinIO that has nothing to copy with one `mc ls --versions`, and fails above 1.3 times as long.
 
   bench/run.sh import_rerun target/release/minikv
 
@@ -29,7 +29,7 @@ def measure(m: Migration, run: Callable[[], object]) -> tuple[float, float]:
 
 
 def compare(m: Migration, title: str, bucket: str, *options: str) -> float:
-    commands: list[Callable[[], object]] = [partial(m.run_import, "--bucket", bucket, *options), partial(m.mc, f"mirror old/{bucket} new/{bucket}")]
+    commands: list[Callable[[], object]] = [partial(m.run_import, "--bucket", bucket, *options), partial(m.mc, f"ls --recursive --versions old/{bucket}")]
     commands[0]()
     runs = [[measure(m, command) for command in commands] for _ in range(5)]
     (ours, our_cpu), (theirs, their_cpu) = (map(median, zip(*results, strict=True)) for results in zip(*runs, strict=True))
@@ -43,7 +43,7 @@ def main() -> None:
     parser.add_argument("--objects", type=int, default=10_000)
     arguments, ratios = parser.parse_args(), []
     with started(arguments.binary) as m:
-        print("| Bucket | Import (s) | `mc mirror` (s) | Ratio | Ratio of CPU time |\n|---|---|---|---|---|")
+        print("| Bucket | Import (s) | `mc ls` (s) | Ratio | Ratio of CPU time |\n|---|---|---|---|---|")
         for name in ["plain", "versioned"]:
             Bucket(m, name, name == "versioned").fill(arguments.objects)
             ratios.append(compare(m, name.capitalize(), name))
@@ -52,7 +52,7 @@ def main() -> None:
         # Exempt from the limit: MinIO does not reveal whether it lists all tags for such a key.
         m.mc(f"admin accesskey create old --access-key service --secret-key {SECRET}")
         compare(m, "Plain, with a service account", "plain", "--from-access-key", "service", "--from-secret-key", SECRET)
-    sys.exit(max(ratios) > 2)
+    sys.exit(max(ratios) > 1.3)
 
 
 if __name__ == "__main__":

@@ -161,10 +161,9 @@ def key_that_spans_pages_survives_the_deletion_of_its_marker(m: Migration) -> No
     assert bucket.run("--dry-run")["listed"] == 1003
 
 
-def removed_settings_cause_warnings(m: Migration) -> None:
+def removed_settings_are_conflicts(m: Migration) -> None:
     bucket = Bucket(m, "settings", ObjectLockEnabledForBucket=True)
     settings = {
-        "destination: policy": ("anonymous set download {}", "anonymous set none {}"),
         "lifecycle": ("ilm rule add --expire-days 9 {}", "ilm rule rm --all --force {}"),
         "tags": ("tag set {} k=v", "tag remove {}"),
         "encryption": ("encrypt set sse-s3 {}", "encrypt clear {}"),
@@ -179,16 +178,18 @@ def removed_settings_cause_warnings(m: Migration) -> None:
         for options in [[], ["--dry-run"], []]:
             text = bucket.run("--iam", *options, code=5 if is_removed else 0)["stderr"]
             assert all((name in text) == is_removed for name in settings), text
-    assert len(bucket.run("--no-settings")["warnings"]) == 2
+    assert bucket.run("--no-settings", code=5)["only_at_destination"] == 1
+    assert len(bucket.run("--delete")["deleted_settings"]) == 4
     m.node.command("user", "disable", "former")
     m.node.command("group", "disable", "team")
 
 
-def resumed_versioning_causes_a_warning(m: Migration) -> None:
+def resumed_versioning_is_followed(m: Migration) -> None:
     bucket = Bucket(m, "resumed", True)
     for status in ["Suspended", "Enabled"]:
         set_versioning(m.old, "resumed", status)
-        assert ("suspended versioning" in bucket.run()["stderr"]) == (status == "Enabled")
+        bucket.run()
+        assert m.new.get_bucket_versioning(Bucket="resumed")["Status"] == status
 
 
 def omissions_cause_warnings(m: Migration) -> None:
@@ -279,8 +280,8 @@ def main() -> None:
             version_may_be_deleted_at_each_step_of_its_copy,
             deletion_at_a_page_boundary_hides_nothing,
             key_that_spans_pages_survives_the_deletion_of_its_marker,
-            removed_settings_cause_warnings,
-            resumed_versioning_causes_a_warning,
+            removed_settings_are_conflicts,
+            resumed_versioning_is_followed,
             omissions_cause_warnings,
             quota_limits_only_bytes,
             rerun_reads_only_what_has_changed,

@@ -195,7 +195,7 @@ def test_denied_keys_block_no_others(stores: Stores) -> None:
     link.outlast("AccessDenied", lambda: set_policy(allow))
 
 
-def test_unknown_error_is_the_sites_until_another_object_succeeds(stores: Stores) -> None:
+def test_retention_that_is_shortened_stays_at_the_site_and_is_reported(stores: Stores) -> None:
     link = Link(stores.source, stores.minio, "unknown", has_lock=True).start()
     version = link.put("k")
 
@@ -205,15 +205,12 @@ def test_unknown_error_is_the_sites_until_another_object_succeeds(stores: Stores
 
     retain(2)
     link.assert_complete()
-    # The site refuses to shorten a retention.
     retain(1)
-    assert not poll(link.failures, 20, 2) and link.status()["error"], link.status()
-    link.put("other")
-    link.wait("the change is abandoned", link.failures)
-    link.resync()
-    assert link.failures() == ["k"]
+    link.wait_for_error("never shortens")
     retain(3)
+    link.resync()
     link.assert_complete()
+    assert link.status()["skipped"] == 0
 
 
 def test_resync_keeps_reporting_a_version_that_it_cannot_send(stores: Stores) -> None:
