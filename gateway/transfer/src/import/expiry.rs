@@ -129,7 +129,10 @@ impl<'a> Forecast<'a> {
             {
                 let (count, example) = &mut *self.due.borrow_mut();
                 *count += 1;
-                example.get_or_insert_with(|| key.name.clone());
+                // Keys are added in no fixed order.
+                if example.as_ref().is_none_or(|first| key.name < *first) {
+                    *example = Some(key.name.clone());
+                }
             }
             newer += u32::from(index > 0);
         }
