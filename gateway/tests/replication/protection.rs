@@ -3,10 +3,14 @@
 use super::relay::{Action, Relay, fail};
 use super::side::{Side, until};
 use super::sites::through;
-use super::{Pair, everything};
+use super::{NO_MARKERS, Pair, document, everything, rule};
 
 const SSE: &str = "x-amz-server-side-encryption";
 const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+const HOLD: [(&str, &str); 2] = [
+    ("x-amz-object-lock-legal-hold", "ON"),
+    ("content-md5", "Mhw89IbtUJFk7eweGYH+yA=="),
+];
 
 fn put_with(side: &Side, path: &str, headers: &[(&str, &str)]) {
     let (status, response) = side.send("PUT", path, headers, b"payload");
@@ -20,18 +24,14 @@ fn head(side: &Side, path: &str) -> String {
 #[test]
 fn locks_are_counted_as_skipped_until_the_destination_enables_object_lock() {
     let pair = Pair::start();
-    let hold = [
-        ("x-amz-object-lock-legal-hold", "ON"),
-        ("content-md5", "Mhw89IbtUJFk7eweGYH+yA=="),
-    ];
     pair.here.put("/photos?object-lock", LOCK);
     pair.here.put("/photos?replication", &everything("away"));
     pair.settled();
-    put_with(&pair.here, "/photos/before", &hold);
+    put_with(&pair.here, "/photos/before", &HOLD);
     assert_eq!(pair.skipped(), ["1 lock"]);
     pair.there.put("/photos?object-lock", LOCK);
     until("the earlier replica is locked too", || {
-        put_with(&pair.here, "/photos/after", &hold);
+        put_with(&pair.here, "/photos/after", &HOLD);
         let response = head(&pair.there, "/photos/before");
         response
             .contains("legal-hold: ON")
@@ -40,6 +40,23 @@ fn locks_are_counted_as_skipped_until_the_destination_enables_object_lock() {
     });
     assert!(pair.skipped().is_empty());
     assert!(head(&pair.there, "/photos/after").contains("legal-hold: ON"));
+}
+
+#[test]
+fn missing_lock_is_counted_again_when_a_tag_selects_its_version() {
+    const TAG: &str = "<Tag><Key>copy</Key><Value>yes</Value></Tag>";
+    let pair = Pair::start();
+    pair.here.put("/photos?object-lock", LOCK);
+    pair.here.put("/photos?replication", &everything("away"));
+    pair.settled();
+    put_with(&pair.here, "/photos/a", &HOLD);
+    assert_eq!(pair.skipped(), ["1 lock"]);
+    let by_tag = document(&rule("tagged", 1, TAG, NO_MARKERS, "away"));
+    pair.here.put("/photos?replication", &by_tag);
+    assert!(pair.skipped().is_empty());
+    let tagging = format!("<Tagging><TagSet>{TAG}</TagSet></Tagging>");
+    pair.here.put("/photos/a?tagging", &tagging);
+    assert_eq!(pair.skipped(), ["1 lock"]);
 }
 
 #[test]
