@@ -86,7 +86,8 @@ class Migration:
         return server
 
     def import_line(self, *arguments: str) -> list[str]:
-        return [self.binary, "import", "--preserve", "--json", "--from", f"http://{self.source}", "--endpoint", f"http://{self.server.s3}", *arguments]
+        servers = ["--from", f"http://{self.source}", "--endpoint", f"http://{self.server.s3}", "--http-endpoint", f"http://{self.server.http}"]
+        return [self.binary, "import", "--preserve", "--json", *servers, *arguments]
 
     def run_import(self, *arguments: str, code: int = 0) -> dict[str, Any]:
         done = subprocess.run(self.import_line(*arguments), capture_output=True, text=True, check=False)
@@ -226,7 +227,7 @@ def lifecycle_rules_stop_the_import_and_count_from_the_original_time(m: Migratio
     assert m.run_import("--bucket", "logs")["logs"]["copied"] == 2
     # MinIO stops listing an object as soon as it is due.
     m.old.put_bucket_lifecycle_configuration(Bucket="logs", LifecycleConfiguration=rules)
-    m.run_import("--bucket", "logs", "--allow-expiry")
+    m.run_import("--bucket", "logs", "--allow-expiry", code=5)
     until("the old object has expired", lambda: [line["Key"] for line in history(m.new, "logs")] == ["new"])
     assert m.run_import("--bucket", "logs")["logs"]["copied"] == 0
 

@@ -105,7 +105,7 @@ def listing_that_ends_at_pending_deletions_is_reported(m: Migration) -> None:
     assert done["copied"] == 2 and "keys after a0001" in done["stderr"], done
     for line in history(m.old, "cut"):
         m.old.delete_object(Bucket="cut", Key=line["Key"], VersionId=line["VersionId"])
-    assert "lists nothing" in bucket.run("--no-settings")["stderr"]
+    assert "lists nothing" in bucket.run("--no-settings", code=5)["stderr"]
 
 
 def pending_deletions_do_not_stop_the_import(m: Migration) -> None:

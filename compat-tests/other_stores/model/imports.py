@@ -12,7 +12,7 @@ from other_stores.model.stores import Bucket, Link, Stores
 LOCAL_KEY = "local"
 
 
-def assert_equal(source: Bucket, copy: Bucket, preserves: bool) -> None:
+def assert_equal(source: Bucket, copy: Bucket, preserves: bool, output: str) -> None:
     theirs, ours = state.versions(source), state.versions(copy)
     ours.pop(LOCAL_KEY, None)
     for key in sorted({*theirs, *ours}):
@@ -21,9 +21,14 @@ def assert_equal(source: Bucket, copy: Bucket, preserves: bool) -> None:
             assert other.is_encrypted or not one.is_encrypted, (key, one)
             assert not preserves or (one.id, one.history[0]) == (other.id, other.history[0]), (key, one, other)
             assert not preserves or one.body is None or one.history == other.history, (key, one, other)
-    assert state.settings(source) == state.settings(copy), (state.settings(source), state.settings(copy))
+    wanted = state.settings(source)
+    # Like a client's key, a setting that only the destination has ever had is no conflict. It must be named.
+    own = [line for line in output.splitlines() if "not set at the source, but still active at the destination" in line]
+    differences = {name: value for name, value in state.settings(copy).items() if value != wanted[name]}
+    assert len(differences) <= len(own) and not any(wanted[name] for name in differences), (wanted, differences)
     assert state.keys_with_ttl(source, KEYS) == state.keys_with_ttl(copy, KEYS), "the TTLs differ"
-    assert state.public_paths(source, KEYS) == state.public_paths(copy, KEYS), "anonymous access differs"
+    public, public_here = state.public_paths(source, KEYS), state.public_paths(copy, KEYS)
+    assert public_here == public or (differences and public_here < public), "anonymous access differs"
 
 
 def run(stores: Stores, seed: int, log: list[str]) -> int:
@@ -54,7 +59,7 @@ def run(stores: Stores, seed: int, log: list[str]) -> int:
             log.append(f"import {flags}, preserve={preserves}: exit code {process.returncode}\n{output}")
             assert not has_local_key or (copy.call("GET", f"/{LOCAL_KEY}").status == 200 and f"/{LOCAL_KEY}" not in output), "a client's key was touched"
             if process.returncode == 0:
-                assert_equal(source, copy, preserves)
+                assert_equal(source, copy, preserves, output)
                 compared += 1
             return process.returncode == 0
 

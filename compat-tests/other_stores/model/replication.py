@@ -61,8 +61,16 @@ class Status:
             return self.lines[bucket]
 
 
+def without_idle_markers(keys: dict[str, list[state.Version]]) -> dict[str, list[state.Version]]:
+    """MinIO does not create a delete marker that would hide nothing."""
+    kept = {key: [it for before, it in zip([None, *versions], versions, strict=False) if it.body is not None or (before and before.body is not None)] for key, versions in keys.items()}
+    return {key: versions for key, versions in kept.items() if versions}
+
+
 def assert_replicated(source: Bucket, site: Bucket, rules: list[Rule], is_mirror: bool) -> None:
     ours, theirs = state.versions(source), state.versions(site)
+    if not site.http:
+        ours, theirs = without_idle_markers(ours), without_idle_markers(theirs)
     for key in KEYS:
         rest = iter(theirs.get(key, []))
         for version in ours.get(key, []):
