@@ -86,7 +86,7 @@ step_tools() {
     cargo install --locked --quiet cargo-deny --version 0.20.2
   bash compat-tests/install.sh
   with_clients pip install --quiet --disable-pip-version-check \
-    ruff==0.17.8 mypy==2.5.0 kubernetes-validate==1.37.0 types-PyYAML==6.0.12.20261217
+    ruff==0.17.9 mypy==2.5.0 kubernetes-validate==1.37.0 types-PyYAML==6.0.12.20261230
 }
 
 step release foreground 25

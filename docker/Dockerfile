@@ -40,7 +40,7 @@ FROM shell-settings AS packed-shell
 COPY shell /
 COPY root /
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 # The flag applies only to the binary, because libraries that the compiler loads cannot be static.

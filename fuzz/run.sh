@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Fuzzes with coverage guidance, one target per core. See docs/internals/fuzzing.md.
 #   fuzz/run.sh [TARGET...]   builds the fuzzer, and runs these targets or all of them
-#   fuzz/run.sh --build       only builds it, after installing a nightly toolchain and cargo-fuzz if needed
+#   fuzz/run.sh --build       only builds it, after installing cargo-fuzz if needed
 #   fuzz/run.sh --list        prints the names of the targets
 #
 # Always true: fuzz/corpus is only read. New inputs, findings and logs go to $CARGO_TARGET_DIR/fuzz.
@@ -18,14 +18,13 @@ list() { basename --multiple fuzz/corpus/*/; }
 # Sets $fuzzer.
 build() {
   local host
-  rustup run nightly rustc --version >/dev/null 2>&1 || rustup toolchain install nightly --profile minimal --no-self-update
   cargo fuzz --version >/dev/null 2>&1 || env -u CARGO_TARGET_DIR cargo install --locked --quiet cargo-fuzz --version 0.13.2
-  host=$(rustc +nightly --print host-tuple)
+  host=$(rustc --print host-tuple)
   # cargo-fuzz has no --locked, and would change the lock file.
-  cargo +nightly fetch --locked --quiet --manifest-path fuzz/Cargo.toml --target "$host" ||
+  cargo fetch --locked --quiet --manifest-path fuzz/Cargo.toml --target "$host" ||
     { echo "error: cannot fetch the dependencies; if fuzz/Cargo.lock is out of date, run the command in fuzz/Cargo.toml" >&2; return 1; }
-  # With `cfg(fuzzing)`, some dependencies skip checks or need more crates.
-  CARGO_TERM_QUIET=true cargo +nightly fuzz build --dev --no-cfg-fuzzing --sanitizer "$sanitizer" --target "$host" --target-dir "$work/build-$sanitizer"
+  # With `cfg(fuzzing)`, some dependencies skip checks or need more crates. Sanitizers need RUSTC_BOOTSTRAP.
+  RUSTC_BOOTSTRAP=1 CARGO_TERM_QUIET=true cargo fuzz build --dev --no-cfg-fuzzing --sanitizer "$sanitizer" --target "$host" --target-dir "$work/build-$sanitizer"
   fuzzer=$work/build-$sanitizer/$host/debug/fuzzer
 }
 

@@ -24,7 +24,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - uses: azure/setup-helm@v4
       - run: .ci/install-rust
       - run: pip install -r compat-tests/deployment/release_files/requirements.txt

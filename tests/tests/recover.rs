@@ -67,6 +67,7 @@ fn flip(disk: &SimDisk, spot: &Spot) {
 }
 
 /// Reads a key of bucket "b".
+#[allow(clippy::result_large_err, reason = "the test ends with it")]
 async fn get(world: &World, key: &str) -> Result<Option<TestContent>, observe::ObserveError> {
     let bucket = world.client.kv().bucket("b").await.unwrap().unwrap();
     observe::key(world.client.kv(), &bucket, key).await

@@ -29,10 +29,10 @@ runs:
         cache: false
     - uses: actions/setup-node@v4
       with:
-        node-version: 20
+        node-version: 26
     - uses: actions/setup-python@v5
       with:
-        python-version: "3.11"
+        python-version: "3.15"
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none

@@ -29,6 +29,7 @@ fn is_open_to_gateways(request: &request::What) -> bool {
 
 impl Inner {
     /// The error is the `failed` response to send.
+    #[allow(clippy::result_large_err, reason = "the error is sent at once")]
     pub(super) async fn handle_control(
         &self,
         from: NodeId,

@@ -83,6 +83,7 @@ pub async fn create_bucket(
     let caller = caller.tagging(request.tags.iter());
     let bucket = ops::create_bucket(ctx, &caller, request).await?;
     Ok(S3Response::new(CreateBucketOutput {
+        bucket_arn: None,
         location: Some(format!("/{}", bucket.name)),
     }))
 }

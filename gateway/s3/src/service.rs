@@ -111,6 +111,10 @@ impl S3Service {
         let mut config = S3Config::default();
         // `front` has already buffered the body and enforced its own, lower limits.
         config.xml_max_body_size = 4 << 20;
+        config.put_object_max_size = None;
+        config.normalize_content_length = false;
+        // The console uses `x-id` as a counter, and `route` must see the same operation as s3s.
+        config.operation_id_routing = false;
         builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
         S3Service {
             inner: Arc::new(Inner {

@@ -89,7 +89,7 @@ impl UsageSampler {
             .kv()
             .jobs()
             .register("usage-history");
-        for turn in 1.. {
+        for turn in 1..u64::MAX {
             job.report(self.sample().await.map_err(JobError::transient));
             if turn % SAMPLES_PER_WRITE == 0 {
                 self.write().await;

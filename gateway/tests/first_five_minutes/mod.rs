@@ -182,7 +182,7 @@ fn large_files_and_streams_round_trip() {
     let _server = Server::start(dir, &[]);
     let mut bytes = vec![0u8; 70 << 20];
     let mut state = 0x9e37_79b9_7f4a_7c15u64;
-    for word in bytes.chunks_exact_mut(8) {
+    for word in bytes.as_chunks_mut::<8>().0 {
         state = state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);

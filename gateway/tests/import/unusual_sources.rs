@@ -106,7 +106,7 @@ fn answer(mut stream: &TcpStream, objects: &[Object]) {
     let again = |left: u32| left.checked_sub(1);
     if object
         .damaged
-        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, again)
+        .try_update(Ordering::Relaxed, Ordering::Relaxed, again)
         .is_ok()
     {
         body[0] ^= 1;

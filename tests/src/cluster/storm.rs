@@ -168,7 +168,7 @@ impl Storm {
                     .collect();
                 // A node that reaches both sides may vote on one and serve on the other.
                 let bridge = self.any_node();
-                let bridge = Some(bridge).filter(|_| self.rng.percent(35));
+                let bridge = self.rng.percent(35).then_some(bridge);
                 self.trace.say(format!(
                     "the network is partitioned around {side:?}, except for {bridge:?}"
                 ));

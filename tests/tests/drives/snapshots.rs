@@ -524,7 +524,7 @@ async fn churn(machine: &Machine, rng: &mut Rng, history: &mut History, next: &m
     loop {
         *next += 1;
         let (key, n) = (rng.below(12), *next);
-        let written = Some(n).filter(|_| rng.percent(85));
+        let written = rng.percent(85).then_some(n);
         history.entry(key).or_default().push((u64::MAX, written));
         match written {
             None => machine.delete(key).await,

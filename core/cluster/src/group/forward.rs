@@ -212,6 +212,10 @@ impl Group {
     }
 
     /// Admission control on the leader: whether it accepts a command now.
+    #[allow(
+        clippy::result_large_err,
+        reason = "the caller returns it as the outcome"
+    )]
     async fn admit_on_leader(&self, kind: WriteKind, bytes: usize) -> Result<Permit, Attempt> {
         let may_propose = self.may_propose().and_then(|()| self.check_room(kind));
         may_propose.map_err(|error| match error {

@@ -91,7 +91,7 @@ async fn one_object() -> (Arc<Node>, Bucket) {
 
 /// Writes 1, 2, 3, ... to both keys in one transaction each.
 async fn count(kv: Kv, bucket: Bucket, pair: [String; 2], acknowledged: Arc<AtomicU64>) {
-    for number in 1u64.. {
+    for number in 1..u64::MAX {
         let writes = pair.iter().map(|key| {
             let content = NewContent::Inline(number.to_be_bytes().to_vec().into());
             TransactWrite {

@@ -204,8 +204,10 @@ fn damaged_object_is_read_from_another_leg() {
         for (path, _) in first.files() {
             let bytes = first.contents(&path).unwrap();
             if let Some(at) = bytes
-                .chunks_exact(512)
-                .position(|sector| sector == [0xab; 512])
+                .as_chunks::<512>()
+                .0
+                .iter()
+                .position(|sector| *sector == [0xab; 512])
             {
                 first.flip_bit(&path, at as u64 * 512, 0).unwrap();
                 damaged.push(path);

@@ -157,7 +157,7 @@ impl BlockCache {
     pub fn pin(&self, bytes: usize) -> bool {
         let fits = |pinned: usize| (pinned + bytes <= self.max_pinned).then_some(pinned + bytes);
         self.pinned
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, fits)
             .is_ok()
     }
 

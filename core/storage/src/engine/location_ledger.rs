@@ -205,7 +205,7 @@ impl LocationLedger {
             blob: Position(u64_at(bytes, 9)),
         };
         let mut live = BTreeMap::new();
-        for row in rows.chunks_exact(ROW) {
+        for row in rows.as_chunks::<ROW>().0 {
             let figures = LiveBytes {
                 bytes: u64_at(row, 5),
                 items: u64_at(row, 13),
@@ -213,7 +213,9 @@ impl LocationLedger {
             live.insert((stream_of(row[0])?, u32_at(row, 1)), figures);
         }
         let void = void_rows
-            .chunks_exact(VOID_ROW)
+            .as_chunks::<VOID_ROW>()
+            .0
+            .iter()
             .map(|row| Some((stream_of(row[0])?, Position(u64_at(row, 1)))));
         Some(LocationLedger {
             complete,

@@ -89,7 +89,7 @@ impl Mark {
             let from = at.checked_add(4)?;
             let end = from.checked_add(count.checked_mul(16)?)?;
             at = end;
-            let sstables = bytes.get(from..end)?.chunks_exact(16);
+            let sstables = bytes.get(from..end)?.as_chunks::<16>().0.iter();
             Some(sstables.map(|sstable| SstableId {
                 number: u64_at(sstable, 0),
                 nonce: u64_at(sstable, 8),

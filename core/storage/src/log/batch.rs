@@ -127,7 +127,7 @@ impl BatchRow {
         out
     }
 
-    fn decode(bytes: &[u8]) -> BatchRow {
+    fn decode(bytes: &[u8; ROW]) -> BatchRow {
         BatchRow {
             kind: bytes[0],
             vshard: bytes[1],
@@ -220,7 +220,7 @@ impl BatchHeader {
     /// match.
     pub(super) fn table(&self, bytes: &[u8]) -> Option<Vec<BatchRow>> {
         let whole = bytes.len() == ROW * self.count as usize && crc32c(bytes) == self.table_crc;
-        whole.then(|| bytes.chunks_exact(ROW).map(BatchRow::decode).collect())
+        whole.then(|| bytes.as_chunks().0.iter().map(BatchRow::decode).collect())
     }
 }
 

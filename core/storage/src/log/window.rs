@@ -147,7 +147,7 @@ impl<'a> Window<'a> {
             for page in bytes.chunks(PAGE) {
                 // Most pages past the end are zeros, and one comparison skips such a page.
                 if *page != ZEROS[..page.len()]
-                    && let Some(hit) = page.chunks_exact(8).position(is_it)
+                    && let Some(hit) = page.as_chunks::<8>().0.iter().position(|word| is_it(word))
                 {
                     return Ok(Some((start + 8 * hit) as u32));
                 }

@@ -68,8 +68,8 @@ fn ignored_attribute(element: &Element<'_>) -> Option<String> {
             let Ok(attribute) = attribute else {
                 return Some(element.attributes.trim().to_owned());
             };
-            let name = String::from_utf8_lossy(attribute.key.as_ref());
+            let name = attribute.key.as_ref();
             let is_known = name == "xmlns" || name.contains(':') || element.name == "Grantee";
-            (!is_known).then(|| name.into_owned())
+            (!is_known).then(|| name.to_owned())
         })
 }

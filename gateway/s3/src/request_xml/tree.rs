@@ -64,7 +64,7 @@ pub fn parse(text: &str) -> Result<Element<'_>, String> {
         let wrong = |why: &str| at_line(text, at, why);
         let (closed, value) = match event {
             Event::Start(tag) | Event::Empty(tag) if whole.is_some() => {
-                let name = String::from_utf8_lossy(tag.name().as_ref()).into_owned();
+                let name = tag.name().as_ref().to_owned();
                 return Err(wrong(&format!("<{name}> follows the end of the document")));
             }
             Event::Start(_) | Event::Empty(_)
@@ -86,19 +86,21 @@ pub fn parse(text: &str) -> Result<Element<'_>, String> {
                 (Some(element(tag, at)), None)
             }
             Event::End(_) => (open.pop(), None),
-            Event::Text(part) => (None, Some(part.decode())),
-            Event::CData(part) => (None, Some(part.decode())),
+            Event::Text(part) => (None, Some(part.into_inner())),
+            Event::CData(part) => (None, Some(part.into_inner())),
             Event::GeneralRef(reference) => {
                 let resolved = resolve(&reference).ok_or_else(|| {
-                    let name = String::from_utf8_lossy(&reference);
+                    let name = &*reference;
                     wrong(&format!(
                         "unknown XML entity &{name};; use the character itself"
                     ))
                 })?;
-                (None, Some(Ok(resolved.into())))
+                (None, Some(resolved.into()))
             }
             // A name alone declares no entities.
-            Event::DocType(name) if name.iter().all(u8::is_ascii_alphanumeric) => continue,
+            Event::DocType(name) if name.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
+                continue;
+            }
             Event::DocType(_) => return Err(wrong("a DOCTYPE is not allowed")),
             Event::Eof => break,
             Event::Comment(_) | Event::Decl(_) | Event::PI(_) => continue,
@@ -107,12 +109,8 @@ pub fn parse(text: &str) -> Result<Element<'_>, String> {
         match (closed, value, parent) {
             (Some(closed), _, Some(parent)) => parent.children.push(closed),
             (Some(closed), _, None) => whole = Some(closed),
-            (None, Some(value), Some(parent)) => {
-                let value = value.map_err(|error| wrong(&error.to_string()))?;
-                parent.value.push_str(&value);
-            }
+            (None, Some(value), Some(parent)) => parent.value.push_str(&value),
             (None, Some(value), None) => {
-                let value = value.map_err(|error| wrong(&error.to_string()))?;
                 // Some programs end a body with NUL or Ctrl-Z.
                 let has_text = value.chars().any(|c| !c.is_whitespace() && !c.is_control());
                 if has_text && text.contains('<') {
@@ -145,5 +143,5 @@ fn resolve(reference: &BytesRef<'_>) -> Option<String> {
     if let Some(character) = reference.resolve_char_ref().ok()? {
         return Some(character.to_string());
     }
-    resolve_xml_entity(&reference.decode().ok()?).map(str::to_owned)
+    resolve_xml_entity(reference).map(str::to_owned)
 }

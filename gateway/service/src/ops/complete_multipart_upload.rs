@@ -286,5 +286,5 @@ async fn record_then(
     let name = key.as_str().as_bytes();
     let version = bucket.store().version(bucket, name, &which).await.ok()??;
     let record = ObjectRecord::decode(&version.new.meta).ok()?;
-    Some(record).filter(|_| version.new.etag == etag)
+    (version.new.etag == etag).then_some(record)
 }

@@ -35,20 +35,20 @@ impl Element {
             match reader.read_event().ok()? {
                 Event::Start(_) if open.len() > MAX_DEPTH => return None,
                 Event::Start(tag) => open.push(Element {
-                    name: String::from_utf8_lossy(tag.local_name().as_ref()).into_owned(),
+                    name: tag.local_name().as_ref().to_owned(),
                     ..Element::default()
                 }),
                 Event::End(_) => {
                     let done = open.pop()?;
                     open.last_mut()?.children.push(done);
                 }
-                Event::Text(text) => open.last_mut()?.text.push_str(&text.decode().ok()?),
-                Event::CData(text) => open.last_mut()?.text.push_str(&text.decode().ok()?),
+                Event::Text(text) => open.last_mut()?.text.push_str(&text),
+                Event::CData(text) => open.last_mut()?.text.push_str(&text),
                 Event::GeneralRef(entity) => {
                     let text = &mut open.last_mut()?.text;
                     match entity.resolve_char_ref().ok()? {
                         Some(char) => text.push(char),
-                        None => text.push_str(resolve_predefined_entity(&entity.decode().ok()?)?),
+                        None => text.push_str(resolve_predefined_entity(&entity)?),
                     }
                 }
                 Event::Eof => break,

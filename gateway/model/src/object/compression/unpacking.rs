@@ -121,7 +121,7 @@ impl Tables {
         let wanted = touched.stretch.blocks_of(&touched.range);
         let data = touched.packed.end;
         let mut at = 0_u64;
-        for (number, entry) in (0_u64..).zip(entries.chunks_exact(ENTRY as usize)) {
+        for (number, entry) in (0_u64..).zip(entries.as_chunks::<{ ENTRY as usize }>().0) {
             if number == wanted.start {
                 touched.packed.start = at;
             }
