@@ -4,8 +4,8 @@
 //! By default this runs for a few seconds, on stable Rust. A large `MINIKV_FUZZ_INPUTS` makes it
 //! a fuzzer without coverage guidance. `MINIKV_FUZZ_SEED` varies the run, and `MINIKV_FUZZ_TARGET`
 //! selects one target. An input that makes a target panic is written to `MINIKV_FUZZ_FINDINGS` or
-//! the temporary directory, and its path is printed. Add it to the corpus to make it a test. With a
-//! nightly toolchain, `fuzz/run.sh TARGET` runs the same functions with coverage guidance.
+//! the temporary directory, and its path is printed. Add it to the corpus to make it a test.
+//! `fuzz/run.sh TARGET` runs the same functions with coverage guidance.
 
 #[path = "../../../fuzz/targets.rs"]
 mod targets;
