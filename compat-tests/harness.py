@@ -21,9 +21,8 @@ import urllib.request
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 HOST = "127.0.0.1"
 # Above Linux's ephemeral range, so that no connection takes a port while its server restarts. The Rust tests use lower ports.
 PORT_BLOCKS = range(61000, 65000, 100)
@@ -36,7 +35,7 @@ ANY_CERTIFICATE.check_hostname, ANY_CERTIFICATE.verify_mode = False, ssl.CERT_NO
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=ANY_CERTIFICATE))
 
 
-def poll(holds: Callable[[], T], seconds: float, interval: float = 0.3) -> T:
+def poll[T](holds: Callable[[], T], seconds: float, interval: float = 0.3) -> T:
     """Returns the first true result, or the last one when the time is up."""
     deadline = time.monotonic() + seconds
     while not (result := holds()) and time.monotonic() < deadline:
@@ -44,7 +43,7 @@ def poll(holds: Callable[[], T], seconds: float, interval: float = 0.3) -> T:
     return result
 
 
-def until(what: str, holds: Callable[[], T], seconds: float = 300, interval: float = 0.3) -> T:
+def until[T](what: str, holds: Callable[[], T], seconds: float = 300, interval: float = 0.3) -> T:
     result = poll(holds, seconds, interval)
     assert result, f"timed out waiting until {what}"
     return result
@@ -111,7 +110,7 @@ class Process(subprocess.Popen[bytes]):
     def assert_running(self) -> None:
         assert self.poll() is None, self.failure(f"has exited with code {self.returncode}")
 
-    def ready_when(self, holds: Callable[[], object], seconds: float = 300, interval: float = 0.1) -> "Process":
+    def ready_when(self, holds: Callable[[], object], seconds: float = 300, interval: float = 0.1) -> Process:
         is_in_time = poll(lambda: self.poll() is not None or holds(), seconds, interval)
         self.assert_running()
         assert is_in_time, self.failure(f"is not ready after {seconds:.0f} s")

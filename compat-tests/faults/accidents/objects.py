@@ -5,18 +5,15 @@ import time
 import uuid
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from .client import Response
 from .disk import MIB
 from .node import Node
 
-T = TypeVar("T")
-R = TypeVar("R")
 ENCRYPTED = {"x-amz-server-side-encryption": "AES256"}
 
 
-def in_parallel(work: Callable[[T], R], items: Iterable[T], threads: int = 4) -> list[R]:
+def in_parallel[T, R](work: Callable[[T], R], items: Iterable[T], threads: int = 4) -> list[R]:
     with ThreadPoolExecutor(threads) as pool:
         return list(pool.map(work, items))
 

@@ -35,7 +35,7 @@ def data_fragments(node: Node) -> int:
     return int(node.erasure()["scheme"].partition("+")[0])
 
 
-def restore_snapshot(node: Node) -> "subprocess.CompletedProcess[str]":
+def restore_snapshot(node: Node) -> subprocess.CompletedProcess[str]:
     line = [node.binary, "drive", "snapshot", "restore", *node.storage_options()]
     return subprocess.run(line, env=node.environment, capture_output=True, text=True, check=False)
 

@@ -80,7 +80,7 @@ class Host:
     def received(self) -> int:
         return int(self.control.received)
 
-    def tcp_rate(self, to: "Host", size: int) -> float:
+    def tcp_rate(self, to: Host, size: int) -> float:
         """MB/s of plain TCP. It measures the second of two transfers on one connection, to leave out slow start."""
         with to.entered():
             listener = socket.create_server((to.address, 0))

@@ -53,7 +53,7 @@ class Node(Server):
         done = self.run("status")
         return (done.stdout + done.stderr).split("\n\n")[0]
 
-    def summary_names(self, other: "Node") -> bool:
+    def summary_names(self, other: Node) -> bool:
         return f"node {other.id}" in self.summary().lower()
 
     def groups(self) -> list[Any]:

@@ -28,7 +28,7 @@ class NKey:
         self.public = encode(bytes([role]) + self.key.public_key().public_bytes_raw())
         self.seed = encode(bytes([SEED | role >> 5, (role & 31) << 3]) + self.key.private_bytes_raw())
 
-    def issue(self, subject: "NKey", **claims: object) -> str:
+    def issue(self, subject: NKey, **claims: object) -> str:
         def encode(data: bytes) -> bytes:
             return base64.urlsafe_b64encode(data).rstrip(b"=")
 

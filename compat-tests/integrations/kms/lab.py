@@ -66,7 +66,7 @@ class Store(Server):
         self.lab, self.arguments = lab, list(arguments or ("--data-dir", name))
         lab.stack.callback(self.kill)
 
-    def restart(self, variables: dict[str, str]) -> "Store":
+    def restart(self, variables: dict[str, str]) -> Store:
         self.kill()
         self.environment = self.lab.environment | variables
         self.start(*self.arguments)

@@ -49,13 +49,13 @@ class Request:
             key = hmac.digest(key, part.encode(), "sha256")
         return key.hex()
 
-    def signed(self, status: int = 200, dropped: Sequence[str] = (), unlisted: str = "") -> "Request":
+    def signed(self, status: int = 200, dropped: Sequence[str] = (), unlisted: str = "") -> Request:
         headers = {"x-amz-date": self.now, "host": self.url.netloc, HASH: hashlib.sha256(self.body).hexdigest(), **self.headers}
         listed = {name: value for name, value in headers.items() if name != unlisted}
         fields = f"Credential={ACCESS}/{self.scope}, SignedHeaders={';'.join(sorted(listed))}, Signature={self.signature(listed, headers[HASH])}"
         return self.send(status, {name: value for name, value in headers.items() if name not in dropped} | {"authorization": f"AWS4-HMAC-SHA256 {fields}"})
 
-    def presigned(self, status: int = 200, sent: dict[str, str] | None = None) -> "Request":
+    def presigned(self, status: int = 200, sent: dict[str, str] | None = None) -> Request:
         """As the SDK for PHP does: the headers are listed unsorted, and repeated in the query."""
         listed = {"host": self.url.netloc} | {name.lower(): value for name, value in self.headers.items()}
         self.query |= {"X-Amz-Algorithm": "AWS4-HMAC-SHA256", "X-Amz-Credential": f"{ACCESS}/{self.scope}", "X-Amz-Date": self.now, "X-Amz-Expires": "600"}
@@ -63,7 +63,7 @@ class Request:
         self.query["X-Amz-Signature"] = self.signature(listed, "UNSIGNED-PAYLOAD")
         return self.send(status, sent or {})
 
-    def send(self, status: int, headers: dict[str, str]) -> "Request":
+    def send(self, status: int, headers: dict[str, str]) -> Request:
         connection = (http.client.HTTPSConnection if self.url.scheme == "https" else http.client.HTTPConnection)(self.url.netloc, timeout=120)
         connection.putrequest(self.method, f"{quote(self.path)}?{self.encoded_query()}".rstrip("?"), skip_host=True, skip_accept_encoding=True)
         is_chunked = "transfer-encoding" in headers

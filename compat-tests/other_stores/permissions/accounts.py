@@ -23,7 +23,7 @@ class Holder:
 
     name: str
     policies: list[str] = field(default_factory=list)
-    groups: list["Holder"] = field(default_factory=list)
+    groups: list[Holder] = field(default_factory=list)
     enabled: bool = True
 
 

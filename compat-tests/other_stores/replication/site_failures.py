@@ -69,7 +69,7 @@ class Link:
             s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=has_lock)
             s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
 
-    def start(self, user: str = KEY, has_existing: bool = False) -> "Link":
+    def start(self, user: str = KEY, has_existing: bool = False) -> Link:
         self.source.command("site", "add", self.bucket, "--endpoint", f"http://{self.site}", "--access-key", user, "--secret-key-file", "secret")
         enabled, arn = {"Status": "Enabled"}, f"arn:minikv:replication::{self.bucket}:{self.bucket}"
         rule = {**enabled, "ID": "all", "Priority": 1, "Filter": {}, "DeleteMarkerReplication": enabled, "Destination": {"Bucket": arn}}
