@@ -77,6 +77,14 @@ pub async fn begin(State(state): State<HttpState>) -> Response {
         let why = "this server is a trial, and a store that came from its backup or standby would send its test writes to the real replicas and event targets; use the real store, or save objects with `minikv export`";
         return refusal(StatusCode::CONFLICT, "Trial", why);
     }
+    match minikv_service::ops::move_ledger::moving_bucket(&state.probes.node().kv()).await {
+        Ok(None) => {}
+        Ok(Some(_)) => {
+            let why = "a bucket is being moved to this store, so a copy would be incomplete; try again when `minikv import --move` has finished";
+            return refusal(StatusCode::CONFLICT, "NotMoved", why);
+        }
+        Err(error) => return failed(&error),
+    }
     let ancestors = match state.probes.node().kv().ancestor_ids().await {
         Ok(ancestors) => ancestors,
         Err(error) => return failed(&error),

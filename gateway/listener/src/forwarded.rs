@@ -11,6 +11,8 @@ use minikv_model::auth::caller::{ClientAddress, Transport};
 use minikv_model::object::network::IpNetwork;
 use minikv_s3::access_log_format::TlsParameters;
 
+use super::move_requests::ForwardedTransport;
+
 /// `peer`: the address that opened the connection.
 pub fn client(peer: IpAddr, headers: &HeaderMap, proxies: &[IpNetwork]) -> IpAddr {
     let is_proxy = |address: IpAddr| {
@@ -47,7 +49,13 @@ pub fn annotate<B>(
 ) -> IpAddr {
     let client = client(peer, request.headers(), proxies);
     request.extensions_mut().insert(ClientAddress(client));
-    if let Some(transport) = transport(peer, request.headers(), proxies, secured) {
+    let mut found = transport(peer, request.headers(), proxies, secured);
+    if found.is_none_or(|found| found.forwarded_tls.is_none())
+        && let Some(ForwardedTransport(of_client)) = request.extensions().get()
+    {
+        found = Some(*of_client);
+    }
+    if let Some(transport) = found {
         request.extensions_mut().insert(transport);
     }
     client

@@ -18,6 +18,7 @@ mod kv_port;
 pub mod listener;
 pub mod logging;
 pub mod measure;
+mod move_requests;
 mod pacer;
 mod receive_buffer;
 pub mod s3_port;

@@ -4,6 +4,7 @@
 //!   /minio/health/…  /_minikv/…                probes (no bucket can have such a name)
 //!   /minio/v2/metrics/…  /minio/metrics/v3/…   /metrics of the HTTP port
 //!   /_minikv/default-bucket                    the same path of the HTTP port
+//!   /_minikv/move                              the ledger of `import --move`
 //!   /minio/admin/…                             `mc admin`, from this machine only unless `minio-admin` is set
 //!   everything else                            S3, once it has an admission slot; otherwise SlowDown
 //! ```
@@ -21,7 +22,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Either, Full};
 use minikv_base::steps;
 use minikv_cluster::kv::{Credentials, Kv};
-use minikv_config::{Config, MinioPolicyDialect};
+use minikv_config::{Config, Fsync, MinioPolicyDialect};
 use minikv_http::health::{Probes, STORE_HEADER, store_tag};
 use minikv_http::kv::default_bucket;
 use minikv_http::metrics::Metrics;
@@ -30,6 +31,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::policy::Dialect;
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::moving;
 use minikv_model::object::network::IpNetwork;
 use minikv_model::object::origin::Address;
 use minikv_s3::access_log_format::TlsParameters;
@@ -55,6 +57,7 @@ use super::forwarded;
 use super::http_port::HttpPort;
 use super::kv_port::KvPort;
 use super::measure::{Measure, Measured};
+use super::move_requests;
 
 #[derive(Clone)]
 pub struct S3Port {
@@ -70,6 +73,8 @@ pub struct S3Port {
     website: Option<Arc<WebsiteService>>,
     /// Whether other machines may use MinIO's admin API.
     minio_admin: bool,
+    /// Whether an acknowledged write is kept.
+    is_durable: bool,
     minio_dialect: Option<Dialect>,
     /// Proxies whose X-Forwarded-For is trusted.
     proxies: Arc<[IpNetwork]>,
@@ -92,6 +97,7 @@ impl S3Port {
             of_key: config.limits.key_requests_per_second,
             of_tenant: config.limits.tenant_requests_per_second,
         };
+        let is_durable = config.fsync == Fsync::Always && !kv.is_trial();
         let ops = OpContext::new(GatewayStore::local(kv), root, ring)
             .in_region(config.region.as_deref())
             .with_default_ownership(config.default_object_ownership)
@@ -126,6 +132,7 @@ impl S3Port {
             http: None,
             website: None,
             minio_admin: config.minio_admin,
+            is_durable,
             minio_dialect: match config.minio_policy_dialect {
                 MinioPolicyDialect::Auto => None,
                 MinioPolicyDialect::Minio => Some(Dialect::Minio),
@@ -282,7 +289,7 @@ impl S3Port {
     }
 }
 
-fn answer(status: StatusCode, text: String) -> Response<Full<Bytes>> {
+pub(super) fn answer(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = status;
     response
@@ -314,8 +321,28 @@ impl Handler for S3Port {
     async fn answer(
         &self,
         mut request: Request<ClientBody>,
-        peer: SocketAddr,
+        mut peer: SocketAddr,
     ) -> Response<Self::Body> {
+        if request.headers().contains_key(moving::HEADER) {
+            let pass = ops::move_ledger::pass_of(&self.ops, request.headers());
+            match pass
+                .as_ref()
+                .and_then(|pass| move_requests::unwrap(&mut request, pass))
+            {
+                Some(client) => peer = client,
+                None if request.uri().path() == moving::LEDGER_PATH => {
+                    let answer = move_requests::ledger(
+                        &self.ops,
+                        pass,
+                        self.is_durable,
+                        request.into_body(),
+                    );
+                    let answer = Box::pin(answer).await;
+                    return answer.map(|body| GuardedBody::new(Either::Right(body), None));
+                }
+                None => {}
+            }
+        }
         let path = request.uri().path();
         let is_forwarded = is_metrics(path) || path == default_bucket::PATH;
         if (is_forwarded || is_probe(path))

@@ -97,8 +97,14 @@ pub async fn head_bucket(
     let found = ops::head_bucket(ctx, &call.caller, call.action()?, &bucket).await?;
     let mut out = HeaderMap::new();
     if call.header(DETAILS).is_some() {
-        let imported = ops::settings_of(&found)?.imported;
-        header(&mut out, import::SETTINGS_HEADER, &imported);
+        let settings = ops::settings_of(&found)?;
+        header(&mut out, import::SETTINGS_HEADER, &settings.imported);
+        let phase = settings.move_phase as u32;
+        header(
+            &mut out,
+            minikv_model::object::moving::HEADER,
+            &phase.to_string(),
+        );
     }
     let output = HeadBucketOutput {
         bucket_region: Some(ctx.region().to_owned()),

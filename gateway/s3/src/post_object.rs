@@ -145,8 +145,9 @@ pub async fn admit(
 
     let mut headers = said.headers()?;
     header_rules::check_supported(&headers)?;
-    // Policy conditions can refer to the `Referer` and `User-Agent` headers.
-    for name in [REFERER, USER_AGENT] {
+    // Policy conditions can refer to the `Referer` and `User-Agent` headers, and a move needs its pass.
+    let pass = http::HeaderName::from_static(minikv_model::object::moving::HEADER);
+    for name in [REFERER, USER_AGENT, pass] {
         if let Some(value) = parts.headers.get(&name) {
             headers.insert(name, value.clone());
         }

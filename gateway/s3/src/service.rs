@@ -300,8 +300,8 @@ impl S3Service {
                 error.naming_suspension(&call.caller)
             };
             // Logging every SlowDown would add to the overload.
-            let is_expected =
-                error.status == StatusCode::NOT_IMPLEMENTED || error.code == "SlowDown";
+            let is_expected = error.status == StatusCode::NOT_IMPLEMENTED
+                || ["SlowDown", "NotMoved"].contains(&error.code);
             if error.status.is_server_error() && !is_expected {
                 tracing::error!(%id, operation = call.operation(), code = error.code, error.message, "request failed");
             }

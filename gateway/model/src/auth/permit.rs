@@ -55,6 +55,8 @@ pub struct BucketRules {
     pub unreadable: Option<String>,
     /// Not used for authorization. It is stored here because every request loads these rules.
     pub logged: Option<Arc<LoggedBucket>>,
+    /// Whether some keys may still be only at the source of `import --move`.
+    pub is_moving: bool,
 }
 
 impl BucketRules {

@@ -11,6 +11,7 @@ use super::compression::Codec;
 use super::cors::CorsRule;
 use super::encryption::{self, BucketDefault};
 use super::lifecycle::{self, Lifecycle};
+use super::moving::MovePhase;
 use super::notification;
 use super::public_access::PublicAccessBlock;
 use super::record::RecordError;
@@ -47,6 +48,7 @@ pub struct BucketSettings {
     pub website: Option<Website>,
     /// The digests of the settings that an import has written (`import::setting_digests`).
     pub imported: String,
+    pub move_phase: MovePhase,
 }
 
 /// The settings that control access to a bucket and its logging. The others are not decoded.
@@ -57,6 +59,7 @@ pub struct AccessSettings {
     pub logging: Option<BucketLogging>,
     pub ownership: Option<Ownership>,
     pub acl: Option<Acl>,
+    pub move_phase: MovePhase,
 }
 
 mod wire {
@@ -103,6 +106,8 @@ mod wire {
         pub website: Option<super::Website>,
         #[prost(string, tag = "31")]
         pub imported: String,
+        #[prost(uint32, tag = "32")]
+        pub move_phase: u32,
     }
 
     #[derive(Clone, PartialEq, prost::Message)]
@@ -119,6 +124,8 @@ mod wire {
         pub ownership: u32,
         #[prost(message, optional, tag = "25")]
         pub acl: Option<super::acl::wire::Acl>,
+        #[prost(uint32, tag = "32")]
+        pub move_phase: u32,
     }
 
     /// The fields of `Settings` that calls on objects need. The lifecycle rules stay encoded: there may be a thousand.
@@ -132,6 +139,8 @@ mod wire {
         pub compression: u32,
         #[prost(bool, tag = "29")]
         pub blocks_customer_keys: bool,
+        #[prost(uint32, tag = "32")]
+        pub move_phase: u32,
     }
 
     #[derive(Clone, PartialEq, prost::Message)]
@@ -177,6 +186,7 @@ impl BucketSettings {
             notifications: notification::to_wire(&self.notifications),
             website: self.website.clone(),
             imported: self.imported.clone(),
+            move_phase: self.move_phase as u32,
             replication: self.replication.as_ref().map(Replication::to_wire),
         }
         .encode_to_vec()
@@ -201,6 +211,7 @@ impl BucketSettings {
             notifications: notification::of_wire(stored.notifications)?,
             website: stored.website,
             imported: stored.imported,
+            move_phase: MovePhase::of_number(stored.move_phase),
             replication: stored.replication.map(Replication::of_wire).transpose()?,
         })
     }
@@ -218,6 +229,7 @@ impl AccessSettings {
                 .and_then(|logging| BucketLogging::of_wire(logging).ok()),
             ownership: Ownership::of_number(stored.ownership)?,
             acl: stored.acl.map(Acl::of_wire).transpose()?,
+            move_phase: MovePhase::of_number(stored.move_phase),
         })
     }
 }
@@ -241,6 +253,7 @@ impl ObjectSettings {
         lifecycle: None,
         compression: 0,
         blocks_customer_keys: false,
+        move_phase: 0,
     });
 
     pub fn decode(bytes: &Bytes) -> Result<ObjectSettings, RecordError> {
@@ -261,6 +274,10 @@ impl ObjectSettings {
     /// The codec for new objects.
     pub fn compression(&self) -> Result<Option<Codec>, RecordError> {
         codec(self.0.compression)
+    }
+
+    pub fn is_moving(&self) -> bool {
+        MovePhase::of_number(self.0.move_phase) == MovePhase::Moving
     }
 
     /// Whether there are lifecycle rules.

@@ -31,6 +31,7 @@ pub mod listing;
 pub mod lock;
 pub mod metadata;
 pub mod minio_event;
+pub mod moving;
 pub mod name;
 pub mod nearest;
 pub mod network;

@@ -15,6 +15,8 @@ pub enum WriteMethod {
     Post = 2,
     /// Another store's replication of a delete marker.
     Replica = 3,
+    /// `import --move`. To clients, the version is not new.
+    Move = 4,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -64,6 +66,7 @@ impl Requester {
                 1 => WriteMethod::Copy,
                 2 => WriteMethod::Post,
                 3 => WriteMethod::Replica,
+                4 => WriteMethod::Move,
                 _ => WriteMethod::Put,
             },
         }

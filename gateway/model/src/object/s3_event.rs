@@ -63,12 +63,14 @@ impl EventName {
     /// The event for a change, or `None` if S3 has no event for it.
     pub fn of(change: &KeyChange) -> Option<EventName> {
         let has_expired = change.cause == ChangeCause::Expiry;
+        let method = Requester::decode(&change.origin).method;
         Some(match change.kind {
+            _ if method == WriteMethod::Move => return None,
             ChangeKind::Put if change.cause == ChangeCause::Upload => {
                 EventName::CompleteMultipartUpload
             }
-            ChangeKind::Put => match Requester::decode(&change.origin).method {
-                WriteMethod::Put | WriteMethod::Replica => EventName::Put,
+            ChangeKind::Put => match method {
+                WriteMethod::Put | WriteMethod::Replica | WriteMethod::Move => EventName::Put,
                 WriteMethod::Copy => EventName::Copy,
                 WriteMethod::Post => EventName::Post,
             },

@@ -373,6 +373,15 @@ impl From<OpError> for WireError {
                 message,
             ),
             OpError::Unavailable(_) | OpError::Unknown(_) | OpError::Replaced => unavailable(),
+            OpError::NotMoved(None) => WireError {
+                code: "NotMoved",
+                ..unavailable()
+            },
+            OpError::NotMoved(Some(need)) => {
+                let header = http::HeaderName::from_static(minikv_model::object::moving::HEADER);
+                WireError::new("NotMoved", StatusCode::MISDIRECTED_REQUEST, message)
+                    .header(header, need.header())
+            }
             OpError::SlowDown(_) => {
                 WireError::new("SlowDown", StatusCode::SERVICE_UNAVAILABLE, message)
             }

@@ -177,7 +177,7 @@ impl KvCallError {
             }
             OpError::Locked => KvCallError::new(KvErrorKind::Locked, message),
             OpError::SlowDown(_) => KvCallError::new(KvErrorKind::SlowDown, message),
-            OpError::Unavailable(_) | OpError::Replaced => {
+            OpError::Unavailable(_) | OpError::Replaced | OpError::NotMoved(_) => {
                 KvCallError::new(KvErrorKind::NotDone, message)
             }
             OpError::Unknown(_) => KvCallError::new(KvErrorKind::Unknown, message)

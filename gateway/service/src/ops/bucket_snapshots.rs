@@ -113,6 +113,9 @@ pub async fn create(
     name: Option<&str>,
 ) -> Result<ListedSnapshot, SnapshotOpError> {
     let bucket = open_for_change(ctx, caller, bucket).await?;
+    if bucket.rules().is_moving {
+        return Err(OpError::NotMoved(None).into());
+    }
     match bucket.store().kv().create_snapshot(bucket.id, name).await {
         Ok(created) => Ok(ListedSnapshot::from(&created)),
         Err(error) => Err(SnapshotOpError::new(
@@ -141,6 +144,9 @@ pub async fn set_schedule(
     schedule: Option<SnapshotSchedule>,
 ) -> Result<(), SnapshotOpError> {
     let bucket = open_for_change(ctx, caller, bucket).await?;
+    if bucket.rules().is_moving && schedule.is_some() {
+        return Err(OpError::NotMoved(None).into());
+    }
     bucket
         .store()
         .kv()

@@ -53,6 +53,11 @@ pub async fn delete_objects(
         )));
     }
     let bucket = authorize::find(ctx, caller, &request.bucket).await?;
+    let mut are_moved = Vec::new();
+    if bucket.rules().is_moving {
+        let keys = Vec::from_iter(request.targets.iter().map(|target| target.key.as_str()));
+        are_moved = Box::pin(bucket.check_all_moved(&keys)).await?;
+    }
     let (bypass, batch) = (request.bypass_governance, &WriteBatch::default());
     let shares_entry = |target: &DeleteTarget| {
         target.version.is_none() && target.conditions == Conditions::default()
@@ -62,20 +67,27 @@ pub async fn delete_objects(
     } else {
         AT_ONCE
     };
-    let deletes = request.targets.into_iter().map(|target| {
-        let etags = target.conditions.if_match.as_ref();
-        let bucket = bucket.clone().overriding([
-            ("versionId", target.version.clone()),
-            ("if-match", etags.map(|etags| if_match_header(etags))),
-        ]);
-        async move {
-            DeleteOutcome {
-                key: target.key.clone(),
-                version: target.version.clone(),
-                result: delete_one(&bucket, target, bypass, Some(batch), None).await,
+    let deletes = request
+        .targets
+        .into_iter()
+        .enumerate()
+        .map(|(index, target)| {
+            let etags = target.conditions.if_match.as_ref();
+            let mut bucket = bucket.clone().overriding([
+                ("versionId", target.version.clone()),
+                ("if-match", etags.map(|etags| if_match_header(etags))),
+            ]);
+            if are_moved.get(index) == Some(&true) {
+                bucket = bucket.past_move_gate();
             }
-        }
-    });
+            async move {
+                DeleteOutcome {
+                    key: target.key.clone(),
+                    version: target.version.clone(),
+                    result: delete_one(&bucket, target, bypass, Some(batch), None).await,
+                }
+            }
+        });
     let outcomes: Vec<DeleteOutcome> =
         read_ahead(futures::stream::iter(deletes), at_once, Outputs::collect).await;
     // A suspension concerns the whole request, so the client gets a 403 that names it.

@@ -14,6 +14,7 @@ use minikv_model::object::encryption::EncryptionError;
 use minikv_model::object::get_plan::GetError;
 use minikv_model::object::lock::LockError;
 use minikv_model::object::metadata::MetadataError;
+use minikv_model::object::moving::MoveNeed;
 use minikv_model::object::name::NameError;
 use minikv_model::object::notification::NotificationRuleError;
 use minikv_model::object::put_plan::BodyTooLarge;
@@ -50,6 +51,11 @@ pub enum Missing {
 pub enum OpError {
     #[error("Access Denied")]
     Denied,
+    /// Has what the request needs, if it came through the move's front.
+    #[error(
+        "This bucket is being moved to minikv. Until that is finished, use the address on which `minikv import --move` listens, or try again later."
+    )]
+    NotMoved(Option<Box<MoveNeed>>),
     #[error("The specified bucket does not exist")]
     NoSuchBucket { bucket: String },
     #[error("The specified key does not exist.")]

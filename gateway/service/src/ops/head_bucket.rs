@@ -17,9 +17,8 @@ pub async fn check(
     asked: &BucketRef,
     key: Option<&str>,
 ) -> Result<(), OpError> {
-    authorize::open(ctx, caller, action, asked, key)
-        .await
-        .map(drop)
+    let bucket = authorize::find(ctx, caller, asked).await?;
+    bucket.past_move_gate().open(action, key).map(drop)
 }
 
 /// What the caller may do to a bucket, and to an object without tags or an ACL at this key.
@@ -31,7 +30,7 @@ pub async fn allowed_actions(
 ) -> Result<Vec<Action>, OpError> {
     let bucket = match authorize::find(ctx, caller, bucket).await {
         Err(OpError::NoSuchBucket { .. }) => return Ok(Vec::new()),
-        found => found?,
+        found => found?.past_move_gate(),
     };
     let is_allowed = |action: &Action| match action.scope() {
         ActionScope::Service => false,
@@ -47,6 +46,6 @@ pub async fn head_bucket(
     action: Action,
     asked: &BucketRef,
 ) -> Result<Bucket, OpError> {
-    let found = authorize::open(ctx, caller, action, asked, None).await?;
+    let found = authorize::open_while_moving(ctx, caller, action, asked).await?;
     Ok(found.into_facts())
 }

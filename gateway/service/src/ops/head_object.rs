@@ -79,10 +79,11 @@ pub(super) async fn permit<'a>(
     let early =
         authorize::reads_early(ctx).then(|| VersionName::select(request.version.as_deref()).ok());
     let Some(which) = early.flatten() else {
-        return Ok((
-            permit(authorize::find(ctx, caller, &request.bucket).await?)?,
-            None,
-        ));
+        let mut bucket = authorize::find(ctx, caller, &request.bucket).await?;
+        if bucket.rules().is_moving {
+            bucket = Box::pin(bucket.for_reading(&request.key)).await?;
+        }
+        return Ok((permit(bucket)?, None));
     };
     let found =
         authorize::find_with_version(ctx, caller, &request.bucket, &request.key, &which, permit);

@@ -6,6 +6,7 @@ use minikv_base::ids::VShard;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
+use minikv_model::object::moving::{ListingKind, MergedListing};
 
 use crate::ops::authorize::AuthorizedBucket;
 use crate::ops::imported::ImportFacts;
@@ -85,14 +86,9 @@ pub async fn list_versions_with_imports(
     caller: &Caller,
     request: ListVersions,
 ) -> Result<(VersionsReply, Vec<Option<Box<ImportFacts>>>), OpError> {
-    let bucket = authorize::open(
-        ctx,
-        caller,
-        Action::ListBucketVersions,
-        &request.bucket,
-        None,
-    )
-    .await?;
+    let bucket =
+        authorize::open_while_moving(ctx, caller, Action::ListBucketVersions, &request.bucket)
+            .await?;
     let page = page_size("max-keys", request.max)?;
     MemoryNeed::listing(page.lines.into()).reserve().await?;
     let mut reply = VersionsReply {
@@ -115,6 +111,19 @@ pub async fn list_versions_with_imports(
             "version-id-marker",
             "A version-id marker cannot be specified without a key marker.",
         ));
+    }
+    let merged = || MergedListing {
+        kind: ListingKind::Versions,
+        bucket_id: bucket.id.0,
+        owner: bucket.owner.clone(),
+        prefix: request.prefix.clone(),
+        delimiter: request.delimiter.clone(),
+        after: key_marker.clone(),
+        after_version: version_marker.map(str::to_owned),
+        max: page.lines as usize,
+    };
+    if bucket.omits_entries(merged)? {
+        return Ok((reply, Vec::new()));
     }
     let after_version = match version_marker {
         Some(marker) => resolve_marker(&bucket, &key_marker, marker).await?,

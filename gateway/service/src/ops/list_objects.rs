@@ -5,6 +5,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 use minikv_model::object::listing::PageSize;
+use minikv_model::object::moving::{ListingKind, MergedListing};
 use minikv_model::object::token::ListingScope;
 
 use crate::ops::list_details::{ListedDetails, details_of};
@@ -119,7 +120,8 @@ async fn list(
     request: ListObjects,
     may_be_empty: bool,
 ) -> Result<ObjectsReply, OpError> {
-    let bucket = authorize::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
+    let bucket =
+        authorize::open_while_moving(ctx, caller, Action::ListBucket, &request.bucket).await?;
     let page = page_size("max-keys", request.max)?;
     MemoryNeed::listing(page.lines.into()).reserve().await?;
     let listing = ListingScope {
@@ -156,7 +158,21 @@ async fn list(
         next_token: None,
         next_marker: None,
     };
-    if page.lines == 0 {
+    let merged = || MergedListing {
+        kind: if may_be_empty {
+            ListingKind::ObjectsV2
+        } else {
+            ListingKind::Objects
+        },
+        bucket_id: bucket.id.0,
+        owner: bucket.owner.clone(),
+        prefix: request.prefix.clone(),
+        delimiter: request.delimiter.clone(),
+        after: text(&after),
+        after_version: None,
+        max: page.lines as usize,
+    };
+    if page.lines == 0 || bucket.omits_entries(merged)? {
         return Ok(reply);
     }
     let scan = ListRequest {

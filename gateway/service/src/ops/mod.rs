@@ -49,6 +49,7 @@ mod list_parts;
 #[cfg(test)]
 mod lookup_count_tests;
 pub mod missing_keys;
+pub mod move_ledger;
 mod new_object;
 mod notification;
 mod object_acl;
@@ -252,7 +253,11 @@ impl OpContext {
             inner: Erased::new(Inner {
                 federation: Federation::new(store.kv().clone(), identities.clone()),
                 metering: Arc::new(Metering::new(store.clone())),
-                vault: GuardedStore::new(store, identities.clone()),
+                vault: GuardedStore::new(
+                    store,
+                    identities.clone(),
+                    minikv_model::object::moving::MovePass::token(&tokens),
+                ),
                 keys,
                 tokens,
                 ring,

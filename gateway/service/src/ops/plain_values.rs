@@ -33,7 +33,9 @@ pub(crate) enum PlainValues {
 }
 
 fn allows(bucket: &ResolvedBucket, action: Action, key: &str) -> bool {
-    (1..=MAX_KEY_BYTES).contains(&key.len()) && bucket.may(action, Some(key))
+    (1..=MAX_KEY_BYTES).contains(&key.len())
+        && !bucket.rules().is_moving
+        && bucket.may(action, Some(key))
 }
 
 fn stores_plainly(bucket: &ResolvedBucket) -> bool {

@@ -140,7 +140,8 @@ pub async fn watch_objects(
     caller: &Caller,
     request: WatchObjects,
 ) -> Result<ObjectWatch, OpError> {
-    let bucket = authorize::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
+    let bucket =
+        authorize::open_while_moving(ctx, caller, Action::ListBucket, &request.bucket).await?;
     let watcher = ctx.inner.pages.admit_watcher(caller.tenant)?;
     let after = match request.after {
         None => token_now(&bucket).await?,
@@ -272,7 +273,7 @@ impl ObjectWatch {
     ) -> Result<AuthorizedBucket<'a>, OpError> {
         let until = clock::now() + TOKEN_INTERVAL;
         loop {
-            match authorize::open(ctx, caller, Action::ListBucket, &self.asked, None).await {
+            match authorize::open_while_moving(ctx, caller, Action::ListBucket, &self.asked).await {
                 Ok(bucket) if bucket.id == self.id => return Ok(bucket),
                 Ok(_) => return Err(OpError::TokenTooOld),
                 Err(OpError::Unavailable(_) | OpError::SlowDown(_)) if clock::now() < until => {

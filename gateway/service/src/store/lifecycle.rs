@@ -30,6 +30,10 @@ impl LifecycleEvaluator {
 impl Lifecycle for LifecycleEvaluator {
     fn rules(&self, bucket: &Bucket) -> Result<Option<Arc<dyn Rules>>, UnreadableRules> {
         let settings = ObjectSettings::decode(&bucket.settings);
+        // Rules would misjudge a history that is half copied.
+        if settings.as_ref().is_ok_and(ObjectSettings::is_moving) {
+            return Ok(None);
+        }
         let rules = settings.and_then(|settings| settings.lifecycle());
         let rules =
             rules.map_err(|error| UnreadableRules(format!("its lifecycle rules: {error}")))?;

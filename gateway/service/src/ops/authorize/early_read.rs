@@ -43,7 +43,7 @@ pub(in crate::ops) async fn find_with_version<'a, T>(
         directory_name(caller, &asked.name).and_then(|name| store.kv().cached_bucket(&name));
     let mut found = pin!(find(ctx, caller, asked));
     let Some(cached) = cached.filter(|_| ObjectKey::new(key).is_ok()) else {
-        return Ok((permit(found.await?)?, None));
+        return Ok((permit(found.await?.for_reading(key).await?)?, None));
     };
     let mut version = pin!(maybe_done(store.version(
         &cached.bucket,
@@ -60,7 +60,12 @@ pub(in crate::ops) async fn find_with_version<'a, T>(
         Either::Left(bucket) => bucket,
         Either::Right(()) => found.await,
     };
-    let permitted = permit(bucket?)?;
+    let bucket = bucket?;
+    // The key may have been moved after it was looked up.
+    if bucket.rules.is_moving {
+        return Ok((permit(bucket.for_reading(key).await?)?, None));
+    }
+    let permitted = permit(bucket)?;
     if !cached.is_current() {
         return Ok((permitted, None));
     }

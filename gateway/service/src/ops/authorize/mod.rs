@@ -10,12 +10,13 @@
 //! * a write that is replanned because its bucket changed is also reauthorized.
 //!
 //! Elsewhere: finding the bucket (`lookup`), the decision itself (`auth::permit`), suspended tenants
-//! (`suspension`).
+//! (`suspension`), buckets that are being moved (`move_gate`).
 
 mod early_read;
 mod explain;
 mod lookup;
 mod missing_key;
+mod move_gate;
 mod rules;
 mod service;
 mod suspension;
@@ -40,7 +41,9 @@ use minikv_model::object::bucket_settings::ObjectSettings;
 use minikv_model::object::compression::Codec;
 use minikv_model::object::encryption::BucketDefault;
 use minikv_model::object::import::ImportRequest;
+use minikv_model::object::requester::WriteMethod;
 use minikv_model::object::tags::Tags;
+use move_gate::MoveGate;
 use parking_lot::Mutex;
 pub(super) use rules::{Actions, damaged_settings};
 use rules::{BucketRulesCache, judge};
@@ -62,11 +65,13 @@ pub(super) struct GuardedStore {
     store: GatewayStore,
     rules: BucketRulesCache,
     identities: Identities,
+    move_token: String,
 }
 
 impl GuardedStore {
-    pub fn new(store: GatewayStore, identities: Identities) -> GuardedStore {
+    pub fn new(store: GatewayStore, identities: Identities, move_token: String) -> GuardedStore {
         GuardedStore {
+            move_token,
             store,
             rules: BucketRulesCache::default(),
             identities,
@@ -76,6 +81,15 @@ impl GuardedStore {
     /// Ms since 1970.
     pub fn now_ms(&self) -> u64 {
         self.store.kv().now_ms()
+    }
+
+    pub fn move_token(&self) -> &str {
+        &self.move_token
+    }
+
+    /// The store, for a request whose pass was verified.
+    pub fn for_move(&self, _: &minikv_model::object::moving::MovePass) -> &GatewayStore {
+        &self.store
     }
 
     pub fn end_watches(&self) {
@@ -105,6 +119,7 @@ pub(super) struct ResolvedBucket<'a> {
     new_acl: Option<Box<NewAcl>>,
     /// Decoded on first use, and only if the bucket has settings.
     objects: OnceLock<Box<ObjectSettings>>,
+    gate: MoveGate,
 }
 
 /// A bucket, or a key in it, on which the caller is authorized for the requested actions.
@@ -153,6 +168,17 @@ pub(super) async fn open<'a>(
     find(ctx, caller, asked).await?.open(actions, key)
 }
 
+/// Like `open` for the bucket itself, in an operation that is also right while it is being moved.
+pub(super) async fn open_while_moving<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    action: Action,
+    asked: &BucketRef,
+) -> Result<AuthorizedBucket<'a>, OpError> {
+    let bucket = find(ctx, caller, asked).await?;
+    bucket.past_move_gate().open(action, None)
+}
+
 impl<'a> ResolvedBucket<'a> {
     fn new(
         vault: &'a GuardedStore,
@@ -184,6 +210,7 @@ impl<'a> ResolvedBucket<'a> {
             caller,
             facts,
             objects: OnceLock::new(),
+            gate: MoveGate::Closed,
         })
     }
 
@@ -276,6 +303,11 @@ impl<'a> ResolvedBucket<'a> {
                 }
             }
         }
+        if self.rules.is_moving && self.gate != MoveGate::Open {
+            // The source cannot answer, because the decision needs the version.
+            let closed = self.clone().with_gate(MoveGate::Closed);
+            closed.check_moved(actions, Some(key))?;
+        }
         let found = SharedVersionFacts::default();
         Ok(AuthorizedBucket {
             store: self.rechecked(actions, Some(key), Some(found.clone())),
@@ -303,6 +335,9 @@ impl<'a> ResolvedBucket<'a> {
         of_object: Option<&Tags>,
         acl: Option<&ObjectAcl>,
     ) -> Result<(), OpError> {
+        if self.is_of_move() {
+            return Ok(());
+        }
         let tags = ObjectContext {
             new: self.new_tags,
             of_object,
@@ -315,10 +350,10 @@ impl<'a> ResolvedBucket<'a> {
             let why = "This ACL grants public access, but the bucket is in its tenant's own namespace, which only that tenant's users can address";
             return Err(OpError::Request(why.to_owned()));
         }
-        match self.caller.asks_public() && !self.rules.has_acls() {
-            true => self.check_public(actions, key, tags),
-            false => Ok(()),
+        if self.caller.asks_public() && !self.rules.has_acls() {
+            self.check_public(actions, key, tags)?;
         }
+        self.check_moved(actions, key)
     }
 
     /// Returns a store that reauthorizes a write if it is replanned because its bucket changed.
@@ -331,6 +366,12 @@ impl<'a> ResolvedBucket<'a> {
     ) -> Cow<'a, GatewayStore> {
         if !actions.has_write() {
             return Cow::Borrowed(&self.vault.store);
+        }
+        if self.is_of_move() {
+            let origin = Caller::clone(&self.caller)
+                .writing_by(WriteMethod::Move)
+                .origin();
+            return Cow::Owned(self.vault.store.clone().with_origin(origin));
         }
         let (caller, key) = (Caller::clone(&self.caller), key.map(str::to_owned));
         let (new_tags, new_acl) = (self.new_tags.cloned(), self.new_acl.clone());

@@ -14,6 +14,7 @@ use minikv_model::auth::request_buckets::LoggedBucket;
 use minikv_model::auth::suspension::AccessKind;
 use minikv_model::object::bucket_logging::BucketLogging;
 use minikv_model::object::bucket_settings::AccessSettings;
+use minikv_model::object::moving::MovePhase;
 use parking_lot::RwLock;
 
 use crate::ops::OpError;
@@ -61,6 +62,7 @@ pub fn read(bucket: &Bucket) -> BucketRules {
         Ok(settings) => settings,
         Err(error) => return unreadable(error.to_string()),
     };
+    let is_moving = settings.move_phase == MovePhase::Moving;
     let kind = PolicyKind::Bucket(own_name(&bucket.name));
     let policy = settings.policy.as_ref();
     let policy = policy.map(|text| Policy::parse(text.as_bytes(), kind));
@@ -71,10 +73,12 @@ pub fn read(bucket: &Bucket) -> BucketRules {
             ownership: settings.ownership,
             acl: settings.acl,
             unreadable: None,
+            is_moving,
             logged: settings.logging.map(|logging| logged(bucket, logging)),
         },
         Err(error) => BucketRules {
             block: settings.public_access_block,
+            is_moving,
             ..unreadable(format!("its policy: {error}"))
         },
     }
