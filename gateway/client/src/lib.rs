@@ -52,9 +52,10 @@ use endpoint::{Doubt, Endpoint, Evidence};
 use error_response::ServerErrorResponse;
 pub use error_response::Side;
 use http::{HeaderMap, Response, StatusCode};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use minikv_config::Environment;
-use minikv_service::outbound::client::{self as connections, Connector, SendError};
+use minikv_service::outbound::client::{self as connections, Connector, Outgoing, SendError};
 use minikv_service::outbound::proxy::Proxies;
 use minikv_service::outbound::retry::{Backoff, RetryPolicy, Transient};
 use minikv_service::outbound::stall::ResponseBody;
@@ -80,6 +81,8 @@ pub struct CliClient {
     /// Whether a doubtful endpoint has passed its check.
     is_confirmed: AtomicBool,
     is_confirmed_for_writes: AtomicBool,
+    /// Sent with every request.
+    header: Option<(&'static str, String)>,
 }
 
 impl CliClient {
@@ -148,6 +151,7 @@ impl CliClient {
             trust: target.trust,
             is_confirmed: AtomicBool::new(false),
             is_confirmed_for_writes: AtomicBool::new(false),
+            header: None,
             keys,
         }
     }
@@ -161,6 +165,48 @@ impl CliClient {
         Ok(self)
     }
 
+    pub fn with_header(self, name: &'static str, value: String) -> CliClient {
+        let header = Some((name, value));
+        CliClient { header, ..self }
+    }
+
+    fn request(&self, call: ClientCall) -> Result<StoreRequest, Failure> {
+        match &self.header {
+            Some((name, value)) => call.header(name, value).request(),
+            None => call.request(),
+        }
+    }
+
+    /// Separate connections to the same server, for requests that are sent as they are.
+    pub fn unsigned_connections(&self) -> connections::OutboundClient {
+        connections(
+            &self.endpoint,
+            &self.trust,
+            Duration::ZERO,
+            Proxies::default(),
+        )
+    }
+
+    /// Sends the request once, and returns the response whatever its status.
+    pub async fn relay(&self, call: ClientCall) -> Result<Response<Outgoing>, Failure> {
+        match Box::pin(self.store.open(self.request(call.once())?)).await {
+            Ok(response) => {
+                Ok(response.map(|body| body.map_err(std::io::Error::other).boxed_unsync()))
+            }
+            Err(StoreError::Refused {
+                status,
+                headers,
+                body,
+                ..
+            }) => {
+                let mut response = Response::new(connections::whole(body));
+                (*response.status_mut(), *response.headers_mut()) = (status, *headers);
+                Ok(response)
+            }
+            Err(error) => Err(self.failure(&error, false)),
+        }
+    }
+
     /// Returns the backoff to use when the caller retries an operation whose failure has
     /// `Failure::retry` set.
     pub fn backoff(&self) -> Backoff {
@@ -170,13 +216,13 @@ impl CliClient {
     /// Returns headers and body. Any status other than success is an error.
     pub async fn send(&self, call: ClientCall) -> Result<(HeaderMap, Bytes), Failure> {
         self.confirm_server(&call).await?;
-        self.ask(call.request()?).await
+        self.ask(self.request(call)?).await
     }
 
     /// Like `send`, for an object of up to `limit` bytes.
     pub async fn download(&self, call: ClientCall, limit: usize) -> Result<Bytes, Failure> {
         self.confirm_server(&call).await?;
-        Ok(self.ask(call.request()?.response_limit(limit)).await?.1)
+        Ok(self.ask(self.request(call)?.response_limit(limit)).await?.1)
     }
 
     async fn confirm_server(&self, call: &ClientCall) -> Result<(), Failure> {
@@ -254,7 +300,7 @@ impl CliClient {
     /// than success is an error.
     pub async fn open(&self, call: ClientCall) -> Result<Response<Incoming>, Failure> {
         self.confirm_server(&call).await?;
-        let request = call.request()?;
+        let request = self.request(call)?;
         let was_retried = request.is_retried();
         let response = Box::pin(self.store.open(request)).await;
         response.map_err(|error| self.failure(&error, was_retried))
@@ -278,7 +324,7 @@ impl CliClient {
     /// Sends the request once, and returns the response even if it has an error status.
     pub async fn try_once(&self, call: &ClientCall) -> Result<(StatusCode, Bytes), Failure> {
         self.confirm_server(call).await?;
-        let response = self.store.try_once(call.request()?).await;
+        let response = self.store.try_once(self.request(call.clone())?).await;
         let (status, answer) = response.map_err(|error| self.not_sent(&error))?;
         Ok((status, answer.body))
     }

@@ -164,7 +164,7 @@ impl WatchedCertificate {
     }
 
     /// Runs until the server drains.
-    pub(crate) async fn keep_fresh(self, stop: Stop, jobs: Jobs) {
+    pub async fn keep_fresh(self, stop: Stop, jobs: Jobs) {
         self.check(CHECK_INTERVAL, stop, jobs.register("tls-certificate"))
             .await;
     }

@@ -20,7 +20,7 @@ use minikv_client::exit::{Exit, Failure};
 const MAX_RESTARTS: u32 = 10;
 const PAGE_LINES: usize = 1_000;
 /// MinIO appends the ID of its cached listing to a key marker. Without it, each page starts a new scan.
-const CACHE_SUFFIX: &str = "[minio_cache:";
+pub const CACHE_SUFFIX: &str = "[minio_cache:";
 
 impl<'a> BucketListing<'a> {
     pub fn keys(self) -> KeyIterator<'a> {

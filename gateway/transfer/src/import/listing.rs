@@ -309,7 +309,7 @@ impl<'a> VersionLookup<'a> {
 
 /// A name that sorts just before `key`, with almost no other name in between. A listing starts
 /// after its marker.
-fn just_before(key: &str) -> String {
+pub fn just_before(key: &str) -> String {
     let mut chars = key.chars();
     let Some(last) = chars.next_back() else {
         return String::new();

@@ -13,7 +13,8 @@
 //!
 //! Elsewhere: the order of the steps (`passes`, `survey`), which versions are missing (`history`, `plan`), how they are
 //! copied and checked (`keys`, `transfer`, `parts`), keys that a listing omits (`cross_check`), changes under the same
-//! ETag (`refresh`, `ttl`), deletions (`deleted`), buckets (`bucket`, `settings`), users (`iam`).
+//! ETag (`refresh`, `ttl`), deletions (`deleted`), buckets (`bucket`, `settings`), users (`iam`),
+//! `--move` (`moving`).
 
 mod access;
 mod attributes;
@@ -33,6 +34,7 @@ mod keys;
 mod layout;
 mod listing;
 mod minio;
+mod moving;
 mod notifications;
 mod omissions;
 mod parts;
@@ -57,6 +59,8 @@ use http::Method;
 use iam::IamImport;
 use minikv_config::Environment;
 use minikv_model::object::import::{self, ImportRequest};
+use minikv_model::object::moving::HEADER as MOVE_HEADER;
+use minikv_model::object::token::TokenKey;
 use passes::Import;
 use settings::is_denied;
 use source::{Servers, SourceArgs};
@@ -72,7 +76,7 @@ use minikv_client::{CliClient, ClientCall};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Running the command again copies only missing and changed objects. Nothing is deleted from the source. Anything that could not be copied, or that the source no longer has, is listed at the end, and the exit code is then nonzero.
+Running the command again copies only missing and changed objects. Nothing is deleted from the source without --delete-source. Anything that could not be copied, or that the source no longer has, is listed at the end, and the exit code is then nonzero.
 
 Examples:
   minikv import --from https://minio.example.org:9000 --from-profile minio --preserve
@@ -81,7 +85,9 @@ Examples:
   minikv import --from http://old:9000 --bucket photos --prefix 2026/
   minikv import --from http://old:9000 --bucket photos --into archive
   minikv import --from https://old:9000 --iam
-  minikv import --iam minio-iam-info.zip")]
+  minikv import --iam minio-iam-info.zip
+  # Take over MinIO's address, and move the objects while clients use them
+  minikv import --move --from http://127.0.0.1:9100 --listen :9000 --delete-source")]
 pub struct ImportArgs {
     #[command(flatten)]
     source: SourceArgs,
@@ -125,7 +131,7 @@ pub struct ImportArgs {
     #[arg(long, requires = "iam")]
     keep_iam: bool,
     /// Allow http:// URLs of other machines, although secret keys then cross the network in plain text
-    #[arg(long, requires = "iam")]
+    #[arg(long)]
     allow_plaintext: bool,
     /// Skip versions to which the source denies access; a later import cannot add them
     #[arg(long)]
@@ -138,9 +144,13 @@ pub struct ImportArgs {
     parallel: u16,
     #[command(flatten)]
     target: ConnectionArgs,
+    #[command(flatten)]
+    moving: moving::MoveArgs,
 }
 
-pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
+pub async fn run(mut args: ImportArgs, output: Output) -> Result<(), Failure> {
+    args.preserve |= args.moving.is_on;
+    args.moving.confirm(args.dry_run, output)?;
     if args.into.is_some() && args.bucket.len() != 1 {
         let what = "--into can be used with only one --bucket";
         return Err(Failure::new(Exit::Usage, what).fix("run one import for each --bucket"));
@@ -163,21 +173,35 @@ pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
     }
     let address = servers.source.s3.authority();
     let admin = CliClient::admin(ours.clone());
-    let (source, here) = servers.connect()?;
+    let (source, mut here) = servers.connect()?;
+    let tokens = TokenKey::derive(ours.keys()?.secret_key.expose().as_bytes());
+    if args.moving.is_on {
+        iam::require_private(&ours.s3, &args)?;
+        here = here.with_header(MOVE_HEADER, moving::own_pass(&tokens));
+    }
     if args.preserve {
         check_destination(&here).await?;
     }
-    let mut iam = None;
-    if args.iam.is_some() {
-        let iam = iam.insert(IamImport::new(ours, &args, output)?);
-        match archive {
-            Some(archive) => iam.identities(&archive, None).await?,
+    let new_iam = || {
+        (args
+            .iam
+            .as_ref()
+            .map(|_| IamImport::new(ours.clone(), &args, output)))
+        .transpose()
+    };
+    let identities = async || {
+        let Some(mut iam) = new_iam()? else {
+            return Ok(None);
+        };
+        match &archive {
+            Some(archive) => iam.identities(archive, None).await?,
             None => {
                 iam.identities(&iam::download_archive(&source).await?, Some(&source_key))
                     .await?
             }
         }
-    }
+        Ok::<_, Failure>(Some(iam))
+    };
     let here = Rc::new(here);
     let uploads = OpenUploads::new(here.clone(), output);
     let import = Import {
@@ -195,7 +219,12 @@ pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
         output,
     };
     let again = "run the same command again to copy what is missing";
-    let done = until_stopped(import.all(iam), again).await;
+    let done = if args.moving.is_on {
+        let identities = async || identities().await?.map_or(Ok(()), IamImport::finish);
+        Box::pin(moving::run(&import, &tokens, identities, new_iam()?)).await
+    } else {
+        until_stopped(import.all(identities().await?), again).await
+    };
     import.bar.finish_and_clear();
     uploads.abort_all().await;
     done

@@ -62,7 +62,7 @@ struct Compared {
     may_expire: bool,
 }
 
-async fn bucket_names(store: &CliClient) -> Result<Vec<String>, Failure> {
+pub async fn bucket_names(store: &CliClient) -> Result<Vec<String>, Failure> {
     let answer = store.send_xml(ClientCall::new(Method::GET)).await?;
     expect(&answer, "ListAllMyBucketsResult")?;
     let lists = answer.all("Buckets").flat_map(|list| list.all("Bucket"));
@@ -142,7 +142,7 @@ impl Import<'_> {
     }
 
     /// The buckets on the command line, or else all that the source's key may see.
-    async fn source_buckets(&self) -> Result<Vec<String>, Failure> {
+    pub async fn source_buckets(&self) -> Result<Vec<String>, Failure> {
         if !self.args.bucket.is_empty() {
             let mut names = Vec::new();
             for name in &self.args.bucket {
@@ -177,7 +177,7 @@ impl Import<'_> {
         }
     }
 
-    fn job<'j>(&'j self, from: &'j str, into: &'j str) -> (Buckets<'j>, Report) {
+    pub fn job<'j>(&'j self, from: &'j str, into: &'j str) -> (Buckets<'j>, Report) {
         let buckets = Buckets {
             source: self.source,
             here: self.here,
@@ -257,6 +257,29 @@ impl Import<'_> {
         evidence
     }
 
+    pub fn copier<'j>(
+        &'j self,
+        buckets: &Buckets<'j>,
+        report: &'j Report,
+        inspected: &Inspected,
+    ) -> VersionCopier<'j> {
+        VersionCopier {
+            source: self.source,
+            here: self.here,
+            from: buckets.from,
+            into: buckets.into,
+            permits: &self.permits,
+            uploads: self.uploads,
+            progress: report.progress(),
+            attributes: SourceAttributes::new(self.source, report, inspected),
+            preserves: buckets.preserves,
+            origin: buckets.origin,
+            locks_by_default: false,
+            is_of_move: false,
+            report,
+        }
+    }
+
     fn keys<'j>(
         &'j self,
         buckets: &Buckets<'j>,
@@ -273,20 +296,7 @@ impl Import<'_> {
             with_details: inspected.product != Product::Other,
         };
         OneBucket {
-            transfer: VersionCopier {
-                source: self.source,
-                here: self.here,
-                from: buckets.from,
-                into: buckets.into,
-                permits: &self.permits,
-                uploads: self.uploads,
-                progress: report.progress(),
-                attributes: SourceAttributes::new(self.source, report, inspected),
-                preserves: buckets.preserves,
-                origin: buckets.origin,
-                locks_by_default: false,
-                report,
-            },
+            transfer: self.copier(buckets, report, inspected),
             here: BucketListing {
                 with_details: source.with_details,
                 ..self.imported_versions(buckets.into)

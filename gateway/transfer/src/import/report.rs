@@ -404,6 +404,10 @@ impl Report {
         self.left.add(count, name, why);
     }
 
+    pub fn not_copied(&self) -> &NotCopied {
+        &self.left
+    }
+
     /// Prints the result for a finished bucket.
     pub fn print(&self) -> Result<&NotCopied, Failure> {
         self.bar

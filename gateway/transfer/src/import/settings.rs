@@ -26,6 +26,7 @@ use futures::future::{try_join, try_join_all};
 use http::Method;
 use minikv_model::object::import::{SETTINGS_HEADER, setting_digests};
 use minikv_model::object::import_source::SourceBucket;
+use minikv_model::object::moving::{self, MovePhase};
 use minikv_service::kv::headers::DETAILS;
 
 use super::documents::{canonical, is_same, is_set, parsed, with_filters};
@@ -259,6 +260,14 @@ impl Buckets<'_> {
     pub(super) async fn read_written(&self) -> Result<(), Failure> {
         let call = ClientCall::new(Method::HEAD).bucket(self.into);
         let (head, _) = self.here.send(call.header(DETAILS, "true")).await?;
+        let phase = headers::text(&head, moving::HEADER).and_then(|text| text.parse().ok());
+        if self.deletes && phase.map(MovePhase::of_number).unwrap_or_default() != MovePhase::Never {
+            let what = format!(
+                "bucket {} was moved here, so its source no longer shows what to delete",
+                self.into
+            );
+            return Err(Failure::new(Exit::Precondition, what).fix("omit --delete"));
+        }
         let record = headers::text(&head, SETTINGS_HEADER).unwrap_or_default();
         let entries = setting_digests(record)
             .map(|(resource, digest)| (resource.to_owned(), digest.to_owned()));

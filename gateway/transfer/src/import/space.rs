@@ -13,7 +13,7 @@ use minikv_client::output::Output;
 use minikv_client::{CliClient, ClientCall};
 
 /// Free space is accurate to about a tenth, and the source may be using the same disks.
-const USABLE_PERCENT: u64 = 90;
+pub const USABLE_PERCENT: u64 = 90;
 
 /// What the missing versions add.
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -66,7 +66,7 @@ pub async fn check(
     Err(Failure::new(Exit::Precondition, what).fix(fix))
 }
 
-fn admin_call(name: &str) -> ClientCall {
+pub fn admin_call(name: &str) -> ClientCall {
     let call = ClientCall::new(Method::GET).service("minikv");
     call.path("/admin/v1").part(name)
 }

@@ -25,9 +25,10 @@ use minikv_service::outbound::stall::ResponseBody;
 use minikv_service::outbound::xml::Element;
 use tokio::sync::Semaphore;
 
-use super::attributes::{Attributes, SourceAttributes};
+use super::attributes::{Attributes, Retention, SourceAttributes};
 use super::headers;
 use super::listing::Version;
+use super::moving::SHIELD_UNTIL_MS;
 use super::parts::parts_of;
 use super::report::Report;
 use crate::objects::multipart::OpenUploads;
@@ -126,6 +127,8 @@ pub struct VersionCopier<'a> {
     pub origin: SourceBucket,
     /// Whether the destination has a default retention.
     pub locks_by_default: bool,
+    /// A move cannot report a difference afterward, so it fails instead.
+    pub is_of_move: bool,
     pub report: &'a Report,
 }
 
@@ -324,8 +327,24 @@ impl VersionCopier<'_> {
         if self.preserves {
             headers::for_preserving(source, &mut wanted);
         }
-        let attributes = self.attributes(imported, source).await?;
-        if self.locks_by_default && attributes.retention == Some(None) {
+        let mut attributes = self.attributes(imported, source).await?;
+        let Attributes {
+            tags,
+            retention,
+            hold,
+        } = &mut attributes;
+        if self.is_of_move && (tags.is_none() || retention.is_none() || hold.is_none()) {
+            let what = "it does not return the version's tags or lock";
+            return Err(at_source(Failure::new(Exit::Denied, what)));
+        }
+        if self.locks_by_default && self.is_of_move {
+            retention
+                .get_or_insert_default()
+                .get_or_insert_with(|| Retention {
+                    mode: "GOVERNANCE".to_owned(),
+                    until_ms: SHIELD_UNTIL_MS,
+                });
+        } else if self.locks_by_default && *retention == Some(None) {
             let why = "the source has no retention for it, but the destination's default applies";
             self.report.conflict(imported.key, why);
         }

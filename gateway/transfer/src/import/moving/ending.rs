@@ -1,0 +1,104 @@
+//! Says what the move has achieved, and what the operator does next.
+//!
+//! Always true: MinIO's directories are named only if it lists no version in any bucket.
+
+use std::fmt::Write;
+
+use indicatif::HumanBytes;
+use minikv_client::exit::{Exit, Failure};
+
+use super::Mover;
+use super::sweep::Remains;
+use crate::import::passes::bucket_names;
+use crate::import::report::{MAX_NAMED, versions};
+use crate::import::transfer::at_source;
+
+fn lines(lines: &[String]) -> String {
+    lines.iter().fold(String::new(), |mut text, line| {
+        write!(text, "\n  {line}").expect("a string can grow");
+        text
+    })
+}
+
+impl Mover<'_> {
+    pub(super) async fn report_end(&self, remains: &[Remains]) -> Result<(), Failure> {
+        let named = remains.iter().flat_map(|remains| &remains.named);
+        let mut left = Vec::from_iter(named.take(MAX_NAMED).cloned());
+        let count: u64 = remains.iter().map(|remains| remains.count).sum();
+        if count > left.len() as u64 {
+            left.push(format!("and {} more keys", count - left.len() as u64));
+        }
+        if remains.iter().any(|remains| remains.missing > 0) {
+            let what = format!("the move is incomplete; MinIO still has:{}", lines(&left));
+            let fix =
+                "resolve this and run the command again, or give up these keys with --exclude";
+            return Err(Failure::new(Exit::Failure, what).fix(fix));
+        }
+
+        let (source, deletes) = (self.import.source, self.args.delete_source);
+        let names = bucket_names(source).await.map_err(at_source)?;
+        for name in &names {
+            let is_moved = self.buckets.contains_key(name.as_str());
+            let listing = crate::import::listing::BucketListing {
+                bucket: name,
+                ..self.source_listing("")
+            };
+            if !is_moved {
+                left.push(format!("bucket {name}: not moved"));
+            } else if deletes
+                && count == 0
+                && !listing
+                    .page(None)
+                    .await
+                    .map_err(at_source)?
+                    .lines
+                    .is_empty()
+            {
+                left.push(format!("bucket {name}: it has objects again"));
+            }
+        }
+        let mut directories = Vec::new();
+        if deletes && left.is_empty() && self.args.exclude.is_empty() {
+            let info = self.source_info().await?;
+            let servers = info["servers"].as_array().into_iter().flatten();
+            let drives =
+                servers.flat_map(|server| server["drives"].as_array().into_iter().flatten());
+            for drive in drives.filter_map(|drive| drive["endpoint"].as_str()) {
+                let folders = names.iter().map(String::as_str).chain([".minio.sys"]);
+                directories.extend(folders.map(|folder| format!("{drive}/{folder}")));
+            }
+        }
+
+        let moved = self.progress.moved.get();
+        let mut text = format!(
+            "The move is finished. This command has moved {} ({}).",
+            versions(moved.versions),
+            HumanBytes(moved.bytes)
+        );
+        if !left.is_empty() {
+            text += &format!(
+                "\nKeep MinIO's directories, because it still has:{}",
+                lines(&left)
+            );
+        } else if !deletes {
+            text += "\nMinIO has kept its objects. To delete them, run the command again with --delete-source.";
+        }
+        text += "\nStop this command, and restart minikv on the address of --listen.";
+        if !directories.is_empty() {
+            text += "\nMinIO is empty. Stop it, and remove these directories and no others:";
+            text += &lines(&directories);
+        }
+        let json = || {
+            serde_json::json!({
+                "type": "finished",
+                "versions": moved.versions,
+                "bytes": moved.bytes,
+                "remaining": left,
+                "directories": directories,
+            })
+        };
+        self.import
+            .bar
+            .suspend(|| self.import.output.answer(|| text, json))
+    }
+}

@@ -1,0 +1,268 @@
+//! Moves the keys that no client has asked for, and hands moved keys to `removal`.
+//!
+//! Always true: a bucket's move ends only after a pass that has listed all of it, and left nothing to do.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use futures::future::Either;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use minikv_base::env::clock;
+use minikv_base::env::task::{race, read_ahead_unordered};
+use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::visible;
+use minikv_model::object::moving::MovePhase;
+use tokio::sync::mpsc;
+
+use super::check::has_compliance_lock;
+use super::ledger::Stage;
+use super::locks::path;
+use super::progress::Amount;
+use super::{Mover, MovingBucket};
+use crate::import::iam::IamImport;
+use crate::import::keys::blocks_all_keys;
+use crate::import::listing::{BucketListing, Key};
+use crate::import::minio::cut_listing;
+use crate::import::report::MAX_NAMED;
+use crate::import::transfer::{at_source, is_transient};
+
+/// The keys that are waiting, being copied, or waiting to be deleted.
+pub const WINDOW: usize = 1_000;
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// What a pass has left at the source.
+#[derive(Default)]
+pub struct Remains {
+    /// The keys that minikv should have, but lacks.
+    pub missing: u64,
+    pub count: u64,
+    /// The first keys, each with the reason.
+    pub named: Vec<String>,
+    /// Whether another pass can achieve more.
+    may_change: bool,
+}
+
+impl Remains {
+    pub fn add(&mut self, bucket: &str, key: &str, why: &str) {
+        self.count += 1;
+        if self.named.len() < MAX_NAMED {
+            self.named
+                .push(format!("{}: {why}", visible(&path(bucket, key))));
+        }
+    }
+}
+
+fn may_pass(failure: &Failure) -> bool {
+    is_transient(failure) || blocks_all_keys(failure)
+}
+
+impl<'a> Mover<'a> {
+    /// Repeats a step while a server is down.
+    pub(super) async fn persist<T>(
+        &self,
+        step: impl AsyncFn() -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut last = String::new();
+        loop {
+            match step().await {
+                Err(failure) if may_pass(&failure) => {
+                    if last != failure.what {
+                        self.import
+                            .bar
+                            .suspend(|| self.import.output.warn(&failure));
+                    }
+                    last = failure.what;
+                    clock::sleep(PAUSE).await;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Everything that happens while clients are served.
+    pub(super) async fn finish(
+        &self,
+        is_checked: bool,
+        moved_early: mpsc::Receiver<(&'a str, Key)>,
+        quotas: Option<IamImport<'_>>,
+    ) -> Result<(), Failure> {
+        for bucket in self.buckets.values() {
+            if bucket.stage.get() < Some(Stage::Emptied) {
+                self.persist(async || self.prepare_source(bucket).await)
+                    .await?;
+            }
+        }
+        if !is_checked {
+            self.persist(async || self.check().await).await?;
+        }
+        self.persist(async || self.check_layout().await).await?;
+        self.persist(async || self.record_check().await).await?;
+        let beside = race(
+            self.show_progress(),
+            Box::pin(self.remove_early(moved_early)),
+        );
+        let remains = match race(Box::pin(self.sweep()), beside).await {
+            Either::Left(remains) => remains?,
+            Either::Right(Either::Left(failure)) => return Err(failure),
+            Either::Right(Either::Right(())) => unreachable!("the mover holds the sender"),
+        };
+        // Earlier, clients could have used up a quota that the remaining objects need.
+        if let Some(mut iam) = quotas {
+            let names = Vec::from_iter(self.buckets.keys().map(|name| (*name).to_owned()));
+            iam.quotas(self.import.source, &names).await?;
+            iam.finish()?;
+        }
+        self.persist(async || self.report_end(&remains).await).await
+    }
+
+    async fn sweep(&self) -> Result<Vec<Remains>, Failure> {
+        let (mut due, mut all) = (Vec::from_iter(self.buckets.values()), Vec::new());
+        while !due.is_empty() {
+            let mut failed = false;
+            for bucket in std::mem::take(&mut due) {
+                let remains = self.persist(async || self.pass(bucket).await).await?;
+                if remains.may_change {
+                    failed |= remains.missing > 0;
+                    due.push(bucket);
+                } else {
+                    all.push(remains);
+                }
+            }
+            if failed {
+                clock::sleep(PAUSE).await;
+            }
+        }
+        Ok(all)
+    }
+
+    async fn pass(&self, bucket: &MovingBucket<'a>) -> Result<Remains, Failure> {
+        let deletes = self.args.delete_source;
+        self.room.wait_again();
+        let remains = RefCell::new(Remains::default());
+        if bucket.stage.get() < Some(Stage::Emptied) {
+            self.visit_all(bucket, &remains).await?;
+        }
+        let mut remains = remains.into_inner();
+        remains.may_change |= bucket.has_shrunk.take();
+        if remains.may_change {
+            return Ok(remains);
+        }
+        if remains.missing == 0 && bucket.stage.get() < Some(Stage::Moved) {
+            self.end_bucket(bucket).await?;
+        }
+        if deletes && remains.count == 0 {
+            self.set_stage(bucket, Stage::Emptied, None).await?;
+            self.ledger.forget_keys(bucket.name).await?;
+        }
+        Ok(remains)
+    }
+
+    /// Lets all interfaces use the bucket.
+    pub(super) async fn end_bucket(&self, bucket: &MovingBucket<'a>) -> Result<(), Failure> {
+        let _no_moves = bucket.ending.write().await;
+        // The bucket can be deleted as soon as its phase has changed, which may have been before a crash.
+        let call = minikv_client::ClientCall::new(http::Method::HEAD).bucket(bucket.name);
+        let phase = match self.import.here.send(call).await {
+            Err(failure) if failure.exit == Exit::NotFound => None,
+            found => found.map(|_| Some(MovePhase::Moved))?,
+        };
+        self.set_stage(bucket, Stage::Moved, phase).await
+    }
+
+    async fn visit_all(
+        &self,
+        bucket: &MovingBucket<'a>,
+        remains: &RefCell<Remains>,
+    ) -> Result<(), Failure> {
+        let listing = BucketListing {
+            // Only the details show locks.
+            with_details: self.args.delete_source && self.may_have_locks(bucket).await?,
+            ..self.source_listing(bucket.name)
+        };
+        let keys = stream::try_unfold(listing.keys(), async |mut keys| {
+            let key = keys.next().await.map_err(at_source)?;
+            match (&key, &keys.cut_after) {
+                (None, Some(last)) => Err(cut_listing(last)),
+                _ => Ok(key.map(|key| (key, keys))),
+            }
+        });
+        let visits =
+            keys.map(async |key| Ok::<_, Failure>(self.visit(bucket, key?, remains).await));
+        let mut result = Ok(());
+        // A copy is not canceled after an error, because it could then arrive when its key is unlocked.
+        let consume = async |visited: minikv_base::env::task::Outputs<_>| {
+            let deletable = visited.try_filter_map(async |key| Ok(key));
+            let mut batches = std::pin::pin!(deletable.ready_chunks(WINDOW));
+            while let Some(batch) = batches.next().await {
+                let mut keys = Vec::new();
+                for key in batch {
+                    match key {
+                        Ok(key) => keys.push(key),
+                        Err(failure) => result = Err(failure),
+                    }
+                }
+                let removed = self.persist(async || self.remove(bucket, &keys).await);
+                match removed.await {
+                    Ok(kept) => {
+                        let remains = &mut *remains.borrow_mut();
+                        for (key, why) in kept {
+                            remains.add(bucket.name, &key, &why);
+                        }
+                    }
+                    Err(failure) => result = Err(failure),
+                }
+            }
+        };
+        read_ahead_unordered(visits, WINDOW, consume).await;
+        result
+    }
+
+    /// Returns the key if it may be deleted from the source.
+    async fn visit(
+        &self,
+        bucket: &MovingBucket<'a>,
+        key: Key,
+        remains: &RefCell<Remains>,
+    ) -> Option<Key> {
+        let keep = |why: &str| remains.borrow_mut().add(bucket.name, &key.name, why);
+        if self.args.excludes(bucket.name, &key.name) {
+            keep("excluded");
+            return None;
+        }
+        let moved = async {
+            if let Some(verified) = self.ledger.verified(bucket.name, &key.name).await? {
+                return Ok(verified);
+            }
+            let _room = self.wait_for_room(Amount::of(&key).bytes).await?;
+            let turn = self.import.turns.acquire().await.ok();
+            self.move_key(bucket, &key.name, Some(key.clone()), turn)
+                .await
+        };
+        let verified = match moved.await {
+            Ok(verified) => verified,
+            Err(failure) => {
+                keep(&format!("not moved: {}", failure.what));
+                let remains = &mut *remains.borrow_mut();
+                remains.missing += 1;
+                remains.may_change |= may_pass(&failure);
+                if bucket.last_failure.replace(failure.what.clone()) != failure.what
+                    && remains.missing == 1
+                {
+                    bucket.report.failure(&key.name, failure);
+                }
+                return None;
+            }
+        };
+        self.progress.add_passed(&key);
+        if !verified.covers(&key.versions) {
+            keep(
+                "it has versions that minikv did not get, because they were excluded, hidden or written later",
+            );
+        } else if self.args.delete_source && has_compliance_lock(&key) {
+            keep("moved, but it has a compliance lock");
+        } else if self.args.delete_source {
+            return Some(key);
+        }
+        None
+    }
+}
