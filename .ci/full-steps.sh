@@ -336,6 +336,12 @@ step_copies_seeds() {
   with_clients python -m other_stores.model.run "$minikv" --first 300 --seeds 50 --minio
 }
 
+step move-seeds foreground 15 release
+step_move_seeds() {
+  with_clients python -m other_stores.moving.guards "$minikv" sweep_pauses_before_the_disks_fill
+  with_clients python -m other_stores.moving.model "$minikv" --first 100 --seeds 5 --disk-mib 512
+}
+
 step other-stores foreground 2 release
 step_other_stores() {
   [ -x "$cache/stores/bin/weed" ] || micromamba create -y -q -p "$cache/stores" -c conda-forge garage=2.2.0 seaweedfs=4.18 >/dev/null

@@ -59,7 +59,7 @@ step_lint() {
     compat-tests/deployment/containers/minio-setups.sh compat-tests/deployment/release_files/{contents,workflow}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench
   PYTHONPATH='' with_clients mypy --cache-dir "$cache/mypy/tests" --strict bench/{,shared/}*.py compat-tests/deployment/helm compat-tests/faults/{accidents,distance} \
-    compat-tests/{integrations,interfaces/manual,other_stores/model,other_stores/permissions,s3_api/variations} \
+    compat-tests/{integrations,interfaces/manual,other_stores/model,other_stores/moving,other_stores/permissions,s3_api/variations} \
     compat-tests/{,clients/,clients/tensorstore/,other_stores/replication/}*.py compat-tests/other_stores/migration/{garage_and_seaweedfs,object_history,source_changes}.py
   with_clients mypy --cache-dir "$cache/mypy/releases" --strict packaging/sbom.py compat-tests/deployment/release_files/host_system.py
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
@@ -142,6 +142,12 @@ step_applications() {
 # Imports and replication, compared with their sources.
 step copies foreground 2 release
 step_copies() { with_clients python -m other_stores.model.run "$minikv"; }
+
+step move foreground 2 release
+step_move() {
+  with_clients python -m other_stores.moving.guards "$minikv"
+  with_clients python -m other_stores.moving.model "$minikv"
+}
 
 step drives foreground 2 release
 step_drives() { with_clients python compat-tests/faults/storage/lost_drives_and_nodes.py "$minikv"; }

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Installs pinned versions of third-party clients into a separate directory (default: ~/.cache/minikv-compat).
 #
-#   compat-tests/install.sh          the default set: aws CLI, boto3, rclone, mc, pytest, gRPC and prometheus_client for Python
+#   compat-tests/install.sh          the default set: aws CLI, boto3, rclone, mc, pytest, gRPC and prometheus_client for Python, and a MinIO server
 #   compat-tests/install.sh --full   also Schemathesis for openapi/, s3cmd, s5cmd, restic, the AWS SDKs for Java and Node, minio-js, for Rust
 #                                    aws-sdk-s3, object_store and opendal, Debian's aws CLI 2 (alongside the pinned one), and
-#                                    applications: Django with django-storages, chDB, a tus server, a container registry, aptly, and a MinIO server to migrate from
+#                                    applications: Django with django-storages, chDB, a tus server, a container registry and aptly
 #
 # Prints what it could not install; `run.sh` then reports that client as skipped and never substitutes another.
 set -u
@@ -48,6 +48,10 @@ if [ ! -x "$cache/bin/mc" ] && command -v micromamba >/dev/null 2>&1; then
     && ln -sf ../mc/bin/mc "$cache/bin/mc"
 fi
 go_install mc github.com/minio/mc@v0.0.0-20250313080218-cf909e1063a9
+if [ ! -x "$cache/minio/bin/minio" ]; then
+  micromamba create --yes --quiet --prefix "$cache/minio" --channel conda-forge "minio-server==2025.01.20.14.49.07" >/dev/null \
+    || echo "install: micromamba could not install the MinIO server" >&2
+fi
 
 if [ "$full" = --full ]; then
   # Installed separately, because its dependency versions conflict with the other clients'.
@@ -81,10 +85,6 @@ if [ "$full" = --full ]; then
       || echo "install: cargo could not build the Rust clients" >&2
   else
     echo "install: cargo is not installed; skipping aws-sdk-s3, object_store and opendal" >&2
-  fi
-  if [ ! -x "$cache/minio/bin/minio" ]; then
-    micromamba create --yes --quiet --prefix "$cache/minio" --channel conda-forge "minio-server==2025.01.20.14.49.07" >/dev/null \
-      || echo "install: micromamba could not install the MinIO server" >&2
   fi
   # Debian's `aws` is in /usr/bin, which comes after the pinned version in run.sh's PATH.
   for package in awscli aptly; do

@@ -1,0 +1,117 @@
+"""Measures a move from MinIO: the time without service, the sweep against a plain import, and a GET through the command.
+
+  bench/run.sh move target/release/minikv [--versions 10000] [--kib 4]
+
+Half of the versions are in a versioned bucket, two for each key. Requires boto3, and minio in PATH.
+"""
+
+import argparse
+import http.client
+import os
+import shutil
+import subprocess
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+from statistics import median
+from urllib.parse import urlsplit
+
+from harness import until
+from other_stores.moving.application import Unavailable, ask
+from other_stores.moving.lab import DELETING, KEY, SECRET, Lab, client, started
+
+
+def seconds(run: Callable[[], object]) -> float:
+    began = time.monotonic()
+    run()
+    return time.monotonic() - began
+
+
+def fill(lab: Lab, versions: int, size: int) -> None:
+    for bucket in ["plain", "versioned"]:
+        lab.old.create_bucket(Bucket=bucket)
+    lab.old.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
+    data = os.urandom(size)
+
+    def put(number: int) -> None:
+        bucket, index = ("versioned", number // 4) if number % 2 else ("plain", number // 2)
+        lab.old.put_object(Bucket=bucket, Key=f"{index // 500}/{index % 500}", Body=data)
+
+    with ThreadPoolExecutor(8) as pool:
+        for _ in pool.map(put, range(versions), buffersize=64):
+            pass
+
+
+def empty_minikv(lab: Lab) -> None:
+    if lab.mover:
+        lab.mover.kill()
+    lab.server.kill()
+    for folder in lab.home.glob("d?/.minikv"):
+        shutil.rmtree(folder)
+    lab.start_minikv()
+
+
+def get_times(addresses: list[str]) -> list[float]:
+    """The median of 2,000 alternating GETs for each address, each on one connection."""
+    times: list[list[float]] = [[] for _ in addresses]
+    urls = [urlsplit(client(f"http://{address}", KEY, SECRET).generate_presigned_url("get_object", {"Bucket": "versioned", "Key": "0/0"})) for address in addresses]
+
+    def get(link: http.client.HTTPConnection, path: str) -> None:
+        link.request("GET", path)
+        response = link.getresponse()
+        assert response.read() and response.status == 200
+
+    for _ in range(10):
+        for url, found in zip(urls, times, strict=True):
+            with closing(http.client.HTTPConnection(url.netloc)) as link:
+                found += [seconds(partial(get, link, f"{url.path}?{url.query}")) for _ in range(200)]
+    return [median(found) for found in times]
+
+
+def switch(lab: Lab, *flags: str) -> None:
+    def is_served() -> bool:
+        try:
+            return ask(lab.front.get_object, Bucket="versioned", Key="0/0")[0] == 200
+        except Unavailable:
+            return False
+
+    lab.minio.kill()
+    lab.start_minio()
+    lab.launch_move(*flags)
+    until("a GET succeeds", is_served, 60, 0.02)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=os.path.abspath)
+    parser.add_argument("--versions", type=int, default=10_000)
+    parser.add_argument("--kib", type=int, default=4)
+    arguments = parser.parse_args()
+    with started(arguments.binary) as lab:
+        fill(lab, arguments.versions, arguments.kib << 10)
+        empty_minikv(lab)
+        plain = seconds(lambda: subprocess.run(lab.import_line("--preserve"), env=lab.server.environment, capture_output=True, check=True))
+        print(f"Plain import: {plain:.1f} s", flush=True)
+
+        # A quota stops the sweep, so that the bucket is still being moved during the GETs.
+        empty_minikv(lab)
+        lab.new.create_bucket(Bucket="versioned")
+        lab.server.command("quota", "set", "--bucket", "versioned", "--bytes", str(3 * arguments.kib << 10))
+        lab.start_move("--bucket", "versioned", "--exclude", "versioned/0/1", *(f"--exclude=versioned/{digit}" for digit in range(1, 10)))
+        until("the sweep has given up", lambda: "still being served" in lab.output(), 3600)
+        lab.server.command("quota", "unset", "--bucket", "versioned")
+        through, direct = get_times([lab.address, lab.server.s3])
+        print(f"GET of a moved object: {through * 1e6:.0f} µs, and {direct * 1e6:.0f} µs from minikv ({through / direct:.2f} times)", flush=True)
+
+        for flags in [[], DELETING]:
+            empty_minikv(lab)
+            outage = seconds(partial(switch, lab, *flags))
+            until("the check has passed", lambda: '"type":"check"' in lab.output(), 3600, 0.02)
+            sweep = seconds(lambda: lab.finished(36_000))
+            print(f"Move {' '.join(flags[:1])}: {outage:.1f} s without service; the sweep takes {sweep:.1f} s, at {plain / sweep:.0%} of the import's rate", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,302 @@
+"""What a move refuses, keeps and hides. Each test has its own MinIO and minikv.
+
+  PYTHONPATH=compat-tests python -m other_stores.moving.guards MINIKV [TEST...]
+
+Requires boto3, and minio, mc and openssl in PATH. `sweep_pauses_before_the_disks_fill` runs only if it is named, and needs root.
+"""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import time
+import traceback
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import requests
+
+from faults.accidents.disk import execute
+from harness import HOST, free_port, until
+from other_stores.moving.application import MIB, Unavailable, ask
+from other_stores.moving.lab import DELETING, KEY, SECRET, Lab, client, history, started
+
+TESTS: list[Callable[[Lab], None]] = []
+LARGE = os.urandom(9 * MIB)
+
+
+def test(function: Callable[[Lab], None]) -> Callable[[Lab], None]:
+    TESTS.append(function)
+    return function
+
+
+def status(call: Callable[..., Any], key: str | None = None, **arguments: Any) -> int:
+    try:
+        return ask(call, Bucket="box", **({"Key": key} if key else {}), **arguments)[0]
+    except Unavailable:
+        return 503
+
+
+def fill(lab: Lab, *keys: str, **options: Any) -> None:
+    lab.old.create_bucket(Bucket="box", **options)
+    for key in keys:
+        lab.old.put_object(Bucket="box", Key=key, Body=LARGE if key == "large" else key.encode())
+
+
+def names(s3: Any) -> list[str]:
+    return [line["Key"] for line in s3.list_objects_v2(Bucket="box").get("Contents", [])]
+
+
+def start_without_sweep(lab: Lab, *arguments: str) -> None:
+    """A quota makes the sweep give up, so that keys move only when requests need them."""
+    lab.new.create_bucket(Bucket="box")
+    lab.server.command("quota", "set", "--bucket", "box", "--bytes", "0")
+    lab.start_move(*arguments)
+    until("the sweep has given up", lambda: "still being served" in lab.output(), 60)
+    lab.server.command("quota", "unset", "--bucket", "box")
+
+
+@test
+def source_is_kept_until_its_deletion_is_confirmed(lab: Lab) -> None:
+    fill(lab, "gone", "kept", "replaced")
+    rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 30}}
+    lab.old.put_bucket_lifecycle_configuration(Bucket="box", LifecycleConfiguration={"Rules": [rule]})
+    before = history(lab.old, "box")
+    assert lab.run("--delete-source").returncode == 2
+    assert lab.run("--dry-run", "--delete-source").returncode == 0
+    assert "box" not in [bucket["Name"] for bucket in lab.new.list_buckets()["Buckets"]]
+    lab.start_move()
+    assert not lab.finished()["directories"]
+    assert history(lab.new, "box") == before
+    lab.front.delete_object(Bucket="box", Key="gone")
+    lab.front.put_object(Bucket="box", Key="replaced", Body=b"new")
+    assert history(lab.old, "box") == before
+    assert [s3.get_bucket_lifecycle_configuration(Bucket="box")["Rules"][0]["Status"] for s3 in (lab.old, lab.new)] == ["Disabled", "Enabled"]
+    # A client that has found the private port.
+    lab.old.put_object(Bucket="box", Key="kept", Body=b"stray")
+    lab.start_move(*DELETING)
+    result = lab.finished()
+    assert not result["directories"] and [line.split(":")[0] for line in result["remaining"]] == ["box/kept"], result
+    assert (names(lab.old), names(lab.front)) == (["kept"], ["kept", "replaced"])
+    assert lab.stop_move() == 0
+    done = subprocess.run(lab.import_line("--preserve", "--delete"), env=lab.server.environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 5 and "was moved here" in done.stderr, done
+
+
+@test
+def unmoved_keys_are_never_reported_as_absent(lab: Lab) -> None:
+    fill(lab, "moved", "unmoved", "large")
+    start_without_sweep(lab)
+    assert lab.front.get_object(Bucket="box", Key="large", Range="bytes=5-9")["Body"].read() == LARGE[5:10]
+    assert [status(lab.front.get_object, "moved"), status(lab.front.delete_bucket)] == [200, 409]
+    # minikv's own ports know only what has been moved.
+    assert [status(lab.new.get_object, key) for key in ["moved", "unmoved", "large"]] == [200, 503, 503]
+    assert [status(lab.new.list_objects_v2), status(lab.new.delete_object, "unmoved"), status(lab.new.delete_bucket)] == [503] * 3
+    for path in ["box", "box/unmoved"]:
+        assert requests.get(f"http://{lab.server.http}/kv/v1/{path}", auth=(KEY, SECRET), timeout=30).status_code == 503
+    values = requests.post(f"http://{lab.server.http}/kv/v1/_get", json={"keys": ["demo/other", "box/unmoved"]}, auth=(KEY, SECRET), timeout=30)
+    assert "being moved" in values.text, values.text
+    backup = lab.server.run("backup", "--allow-unencrypted", str(lab.home / "backup"))
+    assert backup.returncode != 0 and "being moved" in backup.stderr, backup
+    lab.minio.kill()
+    lab.start_move()
+    assert [status(lab.front.get_object, key) for key in ["moved", "unmoved", "absent"]] == [200, 503, 503]
+    assert status(lab.front.list_objects_v2) == 503
+    lab.start_minio()
+    lab.finished()
+    assert names(lab.new) == ["large", "moved", "unmoved"]
+
+
+@test
+def another_minio_is_not_taken_for_the_source(lab: Lab) -> None:
+    fill(lab, "unmoved")
+    start_without_sweep(lab)
+    lab.kill_all()
+    for disk in lab.home.glob("d?"):
+        for folder in [".minio.sys", "box"]:
+            (disk / folder).rename(lab.home / f"{disk.name}{folder}")
+    lab.start_minio()
+    lab.old.create_bucket(Bucket="box")
+    lab.start_minikv()
+    lab.start_move()
+    assert status(lab.front.get_object, "unmoved") == 503
+    until("the command says why", lambda: "began with another MinIO" in lab.output(), 30)
+
+
+@test
+def policies_see_the_client_and_are_checked_first(lab: Lab) -> None:
+    fill(lab, "open/a", "secret/a", "large", "tagged")
+    for key in ["large", "tagged"]:
+        lab.old.put_object_tagging(Bucket="box", Key=key, Tagging={"TagSet": [{"Key": "t", "Value": "red"}]})
+    read = {"Effect": "Allow", "Action": ["s3:GetObject"]}
+    policies = {
+        "ann": [read | {"Resource": ["arn:aws:s3:::box/open/*", "arn:aws:s3:::box/large"], "Condition": {"Bool": {"aws:SecureTransport": "true"}}}],
+        "bob": [read | {"Resource": ["arn:aws:s3:::box/*"], "Condition": {"StringEquals": {"s3:ExistingObjectTag/t": "red"}}}],
+        "cyd": [read | {"Resource": ["arn:aws:s3:::box/*"], "Condition": {"IpAddress": {"aws:SourceIp": "127.0.0.9/32"}}}],
+    }
+    for user, statements in policies.items():
+        (lab.home / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+        lab.mc("admin", "user", "add", "old", user, SECRET)
+        lab.mc("admin", "policy", "create", "old", user, "policy.json")
+        lab.mc("admin", "policy", "attach", "old", user, "--user", user)
+    cert, key_file = str(lab.home / "cert.pem"), str(lab.home / "key.pem")
+    subject = ["-subj", "/CN=front", "-addext", f"subjectAltName=IP:{HOST}"]
+    execute("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", *subject, "-keyout", key_file, "-out", cert)
+    start_without_sweep(lab, "--iam", "--tls-cert", cert, "--tls-key", key_file)
+    ann, bob, cyd = (client(f"https://{lab.address}", user, verify=cert) for user in policies)
+    denied = [status(ann.get_object, "secret/a"), status(ann.put_object, "secret/a", Body=LARGE), status(ann.list_objects_v2), status(cyd.get_object, "secret/a")]
+    assert denied == [403] * 4, denied
+    forged = {"x-minikv-move": json.dumps({"token": "x", "client": ["127.0.0.9:1", True], "moved": [], "is_probe": False, "omits_entries": False})}
+    url = cyd.generate_presigned_url("get_object", {"Bucket": "box", "Key": "secret/a"})
+    assert requests.get(url, headers=forged | {"x-forwarded-for": "127.0.0.9"}, verify=cert, timeout=30).status_code == 403
+    for address in [f"https://{lab.address}", f"http://{lab.server.s3}"]:
+        assert requests.post(f"{address}/_minikv/move", headers=forged, json={}, verify=cert, timeout=30).status_code >= 400
+    assert status(lab.new.get_object, "secret/a") == 503, "a denied request has moved the key"
+    assert "TagCount" not in ann.get_object(Bucket="box", Key="large", Range="bytes=0-0")
+    assert [status(ann.get_object, "open/a"), status(bob.get_object, "tagged"), status(bob.get_object, "open/a")] == [200, 200, 403]
+    execute("curl", "--fail", "--silent", "--interface", "127.0.0.9", "--cacert", cert, url)
+
+
+@test
+def unusual_requests_find_their_keys(lab: Lab) -> None:
+    fill(lab, "a/ /b", "drop", "large")
+    statement = {"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": ["s3:PutObject"], "Resource": ["arn:aws:s3:::box/drop"]}
+    lab.old.put_bucket_policy(Bucket="box", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    start_without_sweep(lab)
+    assert [status(lab.front.get_object, key) for key in ["a/ /b", "a//b", "/drop"]] == [200, 404, 404]
+    assert requests.put(f"http://{lab.address}/box/drop", LARGE, timeout=30).status_code == 200
+    url = lab.front.generate_presigned_url("get_object", {"Bucket": "box", "Key": "large", "ResponseContentType": "a/b"})
+    assert requests.get(url, timeout=30).headers["content-type"] == "a/b"
+    lab.front.copy_object(Bucket="box", Key="copy", CopySource="box/large")
+    assert all(lab.new.get_object(Bucket="box", Key=key)["Body"].read() == LARGE for key in ["drop", "copy"])
+
+
+@test
+def server_that_does_not_fsync_is_refused(lab: Lab) -> None:
+    fill(lab, "a")
+    lab.server.stop()
+    lab.server.environment["MINIKV_FSYNC"] = "interval"
+    lab.start_minikv()
+    done = lab.run(*DELETING)
+    assert done.returncode == 5 and "fsync = always" in done.stderr, done
+
+
+@test
+def locks_are_kept_exactly(lab: Lab) -> None:
+    fill(lab, "free", ObjectLockEnabledForBucket=True)
+    later = (datetime.now(UTC) + timedelta(days=2)).replace(microsecond=0)
+    for mode in ["GOVERNANCE", "COMPLIANCE"]:
+        lab.old.put_object(Bucket="box", Key=mode, Body=b"x", ObjectLockMode=mode, ObjectLockRetainUntilDate=later)
+    lab.old.put_object(Bucket="box", Key="held", Body=b"x", ObjectLockLegalHoldStatus="ON")
+    default = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 9}}}
+    lab.old.put_object_lock_configuration(Bucket="box", ObjectLockConfiguration=default)
+    lab.start_move(*DELETING)
+    result = lab.finished()
+    assert names(lab.old) == ["COMPLIANCE"] and not result["directories"] and "compliance lock" in result["remaining"][0], result
+    lab.front.put_object(Bucket="box", Key="new", Body=b"x")
+    heads = {key: lab.new.head_object(Bucket="box", Key=key) for key in names(lab.new)}
+    modes = {key: head.get("ObjectLockMode") for key, head in heads.items()}
+    assert modes == {"COMPLIANCE": "COMPLIANCE", "GOVERNANCE": "GOVERNANCE", "free": None, "held": None, "new": "COMPLIANCE"}, modes
+    assert (heads["GOVERNANCE"]["ObjectLockRetainUntilDate"], heads["held"]["ObjectLockLegalHoldStatus"]) == (later, "ON")
+
+
+@test
+def obstacles_are_named_before_anything_changes(lab: Lab) -> None:
+    fill(lab, "a", "a/hidden", "left/b", "line\nbreak", "folder/")
+    lab.old.create_multipart_upload(Bucket="box", Key="open")
+    done = lab.run(*DELETING)
+    assert done.returncode == 5 and "box/open" in done.stderr, done
+    flags = [*DELETING, "--exclude-uploads", "--exclude", "box/left/"]
+    assert lab.run(*flags, "--exclude", "typo/left/").returncode == 2
+    lab.new.create_bucket(Bucket="box")
+    lab.new.put_object(Bucket="box", Key="a", Body=b"from an earlier import")
+    done = lab.run(*flags)
+    assert done.returncode == 5 and "already has objects" in done.stderr, done
+    lab.new.delete_object(Bucket="box", Key="a")
+    lab.start_move(*flags)
+    result = lab.finished()
+    assert (result["remaining"], result["directories"]) == (["box/left/b: excluded"], []), result
+    assert (names(lab.old), names(lab.new)) == (["left/b"], ["a", "a/hidden", "folder/", "line\nbreak"])
+
+
+@test
+def nothing_is_deleted_while_a_drive_is_missing(lab: Lab) -> None:
+    fill(lab, "a")
+    lab.server.stop()
+    (lab.home / "d4/.minikv").rename(lab.home / "d4/.away")
+    lab.start_minikv()
+    lab.start_move(*DELETING)
+    until("the command waits", lambda: "nothing is deleted from MinIO" in lab.output(), 60)
+    assert names(lab.old) == names(lab.front) == ["a"]
+
+
+def sweep_pauses_before_the_disks_fill(lab: Lab) -> None:
+    fill(lab)
+    while (usage := shutil.disk_usage(lab.disks[0].path)).used < 0.75 * usage.total:
+        lab.old.put_object(Bucket="box", Key=os.urandom(4).hex(), Body=LARGE[: 3 * MIB])
+    before = history(lab.old, "box")
+    done = lab.run()
+    assert done.returncode == 5 and "without --delete-source" in done.stderr, done
+    lab.start_move(*DELETING)
+    until("the sweep has paused", lambda: "the move is paused" in lab.output(), 120)
+    assert [status(lab.front.get_object, before[-1][0]), status(lab.front.put_object, "new", Body=LARGE), status(lab.front.delete_object, "new")] == [200, 200, 204]
+    assert lab.finished(300)["directories"] and history(lab.new, "box") == before
+
+
+@test
+def moved_versions_cause_no_events(lab: Lab) -> None:
+    fill(lab, "old")
+    start_without_sweep(lab)
+    environment = lab.environment | {"MC_HOST_front": f"http://{KEY}:{SECRET}@{lab.address}"}
+    with subprocess.Popen(["mc", "watch", "--json", "front/box"], env=environment, stdout=subprocess.PIPE, text=True) as watcher, ThreadPoolExecutor(1) as pool:
+        try:
+            assert watcher.stdout
+            first = pool.submit(watcher.stdout.readline)
+            until("the watcher is listening", lambda: lab.front.put_object(Bucket="box", Key="probe") and first.done(), 30)
+            lab.front.get_object(Bucket="box", Key="old")
+            lab.front.put_object(Bucket="box", Key="new")
+            event = pool.submit(next, (line for line in watcher.stdout if "/probe" not in line))
+            assert "/new" in event.result(30), event.result()
+        finally:
+            watcher.kill()
+
+
+@test
+def second_command_stops_the_first(lab: Lab) -> None:
+    fill(lab, "a")
+    start_without_sweep(lab)
+    first, lab.mover, old_front = lab.mover, None, lab.front
+    assert first
+    with first:
+        lab.address = f"{HOST}:{free_port()}"
+        lab.minio.kill()
+        lab.start_move()
+        assert status(old_front.put_object, "a") == 503
+        assert first.wait(30) != 0
+
+
+def passes(binary: str, function: Callable[[Lab], None]) -> bool:
+    began = time.monotonic()
+    with started(binary, 512 if function is sweep_pauses_before_the_disks_fill else 0) as lab:
+        try:
+            lab.start_minikv()
+            function(lab)
+        except Exception:  # noqa: BLE001
+            print(f"FAILED  {function.__name__}\n{traceback.format_exc()}{lab.output()[-2000:] if lab.mover else ''}", flush=True)
+            return False
+    print(f"ok  {function.__name__} ({time.monotonic() - began:.0f} s)", flush=True)
+    return True
+
+
+def main() -> None:
+    binary, *chosen = sys.argv[1:]
+    results = [passes(os.path.abspath(binary), function) for function in [globals()[name] for name in chosen] or TESTS]
+    print(f"{results.count(True)} passed, {results.count(False)} failed")
+    sys.exit(not (results and all(results)))
+
+
+if __name__ == "__main__":
+    main()
