@@ -2,7 +2,7 @@
 
   bench/run.sh move target/release/minikv [--versions 10000] [--kib 4]
 
-Half of the versions are in a versioned bucket, two for each key. Requires boto3, and minio in PATH.
+Half of the versions are in a versioned bucket, two for each key. Requires boto3, and minio and mc in PATH.
 """
 
 import argparse
@@ -30,18 +30,25 @@ def seconds(run: Callable[[], object]) -> float:
 
 
 def fill(lab: Lab, versions: int, size: int) -> None:
+    """With anonymous requests, because boto3 would take most of the time."""
+    data, threads = os.urandom(size), 8
     for bucket in ["plain", "versioned"]:
         lab.old.create_bucket(Bucket=bucket)
+        lab.mc("anonymous", "set", "upload", f"old/{bucket}")
     lab.old.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
-    data = os.urandom(size)
 
-    def put(number: int) -> None:
-        bucket, index = ("versioned", number // 4) if number % 2 else ("plain", number // 2)
-        lab.old.put_object(Bucket=bucket, Key=f"{index // 500}/{index % 500}", Body=data)
+    def put(first: int) -> None:
+        with closing(http.client.HTTPConnection(lab.source)) as link:
+            for number in range(first, versions, threads):
+                bucket, index = ("versioned", number // 4) if number % 2 else ("plain", number // 2)
+                link.request("PUT", f"/{bucket}/{index // 500}/{index % 500}", data)
+                response = link.getresponse()
+                assert (response.read(), response.status) == (b"", 200)
 
-    with ThreadPoolExecutor(8) as pool:
-        for _ in pool.map(put, range(versions), buffersize=64):
-            pass
+    with ThreadPoolExecutor(threads) as pool:
+        list(pool.map(put, range(threads)))
+    for bucket in ["plain", "versioned"]:
+        lab.old.delete_bucket_policy(Bucket=bucket)
 
 
 def empty_minikv(lab: Lab) -> None:

@@ -309,7 +309,7 @@ impl ServerConnection {
                     credentials::path(&self.data_dir).display()
                 ),
             )
-            .fix("run this command where the server was started, or specify its data directory with --data-dir DIR; to use keys from flags or the environment, add --endpoint or unset MINIKV_DATA_DIR\nfor a temporary server, set the variables that it printed at startup")
+            .fix("set MINIKV_ROOT_ACCESS_KEY and MINIKV_ROOT_SECRET_KEY, run this command where the server was started, or specify its data directory with --data-dir DIR; to use keys from flags or the environment, add --endpoint or unset MINIKV_DATA_DIR\nfor a temporary server, set the variables that it printed at startup")
         })
     }
 }

@@ -66,7 +66,7 @@ pub(super) async fn check(
         Port::Http => (
             "/livez",
             "/_minikv/livez",
-            "specify the server's HTTP port with --http-endpoint, use --data-dir, or check MINIKV_ENDPOINT, AWS_ENDPOINT_URL_S3 and AWS_ENDPOINT_URL",
+            "specify the server's HTTP port with --http-endpoint, use --data-dir, or check MINIKV_HTTP_ENDPOINT, MINIKV_ENDPOINT, AWS_ENDPOINT_URL_S3 and AWS_ENDPOINT_URL",
         ),
     };
     let mut backoff = RetryPolicy::INTERACTIVE.backoff();

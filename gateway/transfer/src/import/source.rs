@@ -99,9 +99,10 @@ impl Servers {
         }
         let ours = target;
         if ours.s3 == endpoint {
-            let what = format!("--from is the server that the import writes to, {endpoint}");
+            let what =
+                format!("{endpoint} is both the source and the server that the import writes to");
             return Err(Failure::new(Exit::Usage, what).fix(
-                "use different servers: --from URL for the source, --endpoint URL for minikv",
+                "use different servers: --from URL for the source, --endpoint URL or MINIKV_ENDPOINT for minikv",
             ));
         }
         let (keys, region) = find_keys(args, environment, aws_is_source)?;

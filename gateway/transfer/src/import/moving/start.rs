@@ -12,6 +12,7 @@ use http::Method;
 use minikv_base::env::clock::timeout;
 use minikv_client::ClientCall;
 use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::note;
 use minikv_model::object::moving::MovePhase;
 use serde_json::Value;
 
@@ -36,7 +37,11 @@ pub async fn bucket_names(
 ) -> Result<Vec<String>, Failure> {
     let args = &import.args.moving;
     let mut names = if records.is_empty() {
-        import.source_buckets().await?
+        let names = import.source_buckets().await;
+        names.map_err(|failure| match failure.exit {
+            Exit::Denied => failure.fix("use MinIO's root key, and check that MinIO was restarted with its root user and password"),
+            _ => failure,
+        })?
     } else {
         // If the source is down, `ending` names the buckets that this omits.
         let names = timeout(CHECK_TIME, import.source_buckets()).await;
@@ -101,6 +106,7 @@ impl<'a> Mover<'a> {
             return Err(failure);
         }
         if is_dry_run {
+            note("The move can start. Nothing was changed.");
             return Ok(true);
         }
 
