@@ -227,13 +227,13 @@ def ldap(node: Machine, *_: Machine) -> None:
 
 def imports_and_backups(node: Machine, other: Machine, *_: Machine) -> None:
     other.values = {"...": SECRET}
-    other.follow("guides/from-minio.md", "MINIO_ROOT_USER")
+    other.follow("guides/from-minio.md", "MINIO_ROOT_USER=operator")
     other.run("minikv bucket create vault --data-dir /data && minikv put vault/a README.md --data-dir /data")
     node.values = dict.fromkeys(["https://minio.example.org:9000", "http://minio:9000", "https://s3.eu-central-1.amazonaws.com"], "http://10.0.0.2:9000")
     node.values |= {"ACCESS_KEY=...": "ACCESS_KEY=operator", "=KEY": "=operator", "=...": f"={SECRET}", "=SECRET": f"={SECRET}"}
     node.start()
     node.follow("guides/import.md", "--dry-run")
-    node.follow("guides/from-minio.md", "MINIKV_FROM_ACCESS_KEY")
+    node.follow("guides/from-minio.md", "MINIKV_FROM_ACCESS_KEY=KEY")
     node.follow("operations/backup.md", "--verify", ">backup.password", "s3://vault")
     expect("changed the password", node.follow("operations/backup.md", "--new-password-file"))
     node.run("minikv delete vault/a")
