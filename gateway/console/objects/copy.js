@@ -134,15 +134,15 @@ async function transferObject(plan, key, hasOwnEncryption, signal) {
     else if (head["content-length"] !== "0") throw new Error("Its key at the destination would be empty.");
   } catch (error) {
     if (!isPreconditionFailure(error)) throw error;
-    if (plan.replace || (await readHead(bucket, key)).etag !== head.etag) throw new Error("The object changed before it could be copied.");
+    if (plan.replace || (await readHead(bucket, key)).etag !== head.etag) throw new Error("The object changed before it could be copied.", { cause: error });
     return false;
   }
   if (!plan.move) return true;
   try {
     await s3({ method: "DELETE", bucket, key, headers: { "if-match": head.etag, "x-amz-if-match-last-modified-time": head["last-modified"] } });
   } catch (error) {
-    if (isPreconditionFailure(error)) throw new Error("The object changed after it was copied, so it was not deleted.");
-    throw new Error(`The object was copied, but deleting it failed: ${/** @type {Error} */ (error).message}`);
+    if (isPreconditionFailure(error)) throw new Error("The object changed after it was copied, so it was not deleted.", { cause: error });
+    throw new Error(`The object was copied, but deleting it failed: ${/** @type {Error} */ (error).message}`, { cause: error });
   }
   return true;
 }
