@@ -324,6 +324,10 @@ impl S3Service {
                 let said = from_s3s(response.status(), &body);
                 refused(match said.code {
                     _ if said.message == NO_OPERATION => asked.nothing(hosts),
+                    // The response to a HEAD has no message.
+                    _ if body.is_empty() && response.status() == StatusCode::NOT_IMPLEMENTED => {
+                        asked.nothing(hosts)
+                    }
                     "InvalidBucketName" => asked.bucket_error(hosts).unwrap_or(said),
                     _ => said,
                 })

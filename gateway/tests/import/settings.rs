@@ -162,8 +162,16 @@ async fn time_to_live_is_copied() {
         source.dir.path(),
         &["put", "--ttl", "10m", "box/lock", "holder"],
     );
-    // The HTTP port is often unknown or out of reach.
-    let args = [&ARGS[..], &["--http-endpoint", "http://127.0.0.1:1"]].concat();
+    // The HTTP port is often unknown or out of reach, so nothing may be written through it.
+    let http = Relay::start(&here.server.http, |head| {
+        if head.starts_with("GET ") {
+            Action::Forward
+        } else {
+            fail(403, "AccessDenied")
+        }
+    });
+    let url = http.url();
+    let args = [&ARGS[..], &["--http-endpoint", &url]].concat();
     for _ in 0..2 {
         here.import(&source, &args);
         let (head, _) = here

@@ -212,7 +212,13 @@ pub(super) fn from_s3s(status: StatusCode, xml: &[u8]) -> WireError {
         _ if status.is_client_error() => "InvalidRequest",
         _ => "InternalError",
     };
-    let message = find("Message").unwrap_or_else(|| default_message(code).to_owned());
+    // s3s's default for a code is its description in AWS's documentation, not AWS's message.
+    let described = s3s::S3ErrorCode::from_bytes(code.as_bytes());
+    let description = described
+        .as_ref()
+        .and_then(s3s::S3ErrorCode::default_message);
+    let message = find("Message").filter(|message| Some(message.as_str()) != description);
+    let message = message.unwrap_or_else(|| default_message(code).to_owned());
     // Treat an operation that s3s does not support like any other missing operation.
     let status = match code {
         "NotImplemented" => StatusCode::BAD_REQUEST,
