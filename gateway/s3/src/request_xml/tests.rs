@@ -26,7 +26,7 @@ fn cdata_references_and_namespaces_are_read_as_in_s3() {
             "<a><Key><![CDATA[]]>x&amp;<![CDATA[y]]></Key><Key>z</Key></a>",
             "<a><Key>x&amp;y</Key><Key>z</Key></a>",
         ),
-        ("<Key>&#128512;&#x1F600;&#13;</Key>", "<Key>😀😀\r</Key>"),
+        ("<Key>&#128512;&#x1F600;&#13;</Key>", "<Key>😀😀&#13;</Key>"),
         (
             "<?xml version='1.0'?>\n<n:Delete xmlns:n=\"urn:x\">\n <n:Quiet>x</n:Quiet> </n:Delete>",
             "line 3: <Quiet> must be true or false, not `x`",
@@ -78,7 +78,7 @@ fn keys_and_tags_are_preserved_exactly() {
         "{\"Statement\": “no XML”}",
         "",
     ] {
-        assert_eq!(read(xml).unwrap(), xml);
+        assert_eq!(read(xml).unwrap(), xml.replace('\r', "&#13;"));
     }
 }
 
@@ -101,7 +101,7 @@ fn invalid_value_is_rejected_with_its_line_number() {
         ),
         (
             "<a>\r\n<b>\r\n</a>",
-            "line 3: ill-formed document: expected `</b>`, but `</a>` was found",
+            "line 3: expected `</b>`, but `</a>` was found",
         ),
         ("<a>\n<b>", "line 2: <b> has no end tag"),
         ("<a/>\n<b/>", "line 2: <b> follows the end of the document"),

@@ -58,7 +58,8 @@ pub fn parse(text: &str) -> Result<Element<'_>, String> {
     loop {
         let event = reader.read_event().map_err(|error| {
             let at = usize::try_from(reader.error_position()).unwrap_or(text.len());
-            at_line(text, at, &error.to_string())
+            let cause = std::error::Error::source(&error).unwrap_or(&error);
+            at_line(text, at, &cause.to_string())
         })?;
         let at = usize::try_from(reader.buffer_position()).unwrap_or(text.len());
         let wrong = |why: &str| at_line(text, at, why);

@@ -86,7 +86,7 @@ Examples:
   minikv import --from http://old:9000 --bucket photos --into archive
   minikv import --from https://old:9000 --iam
   minikv import --iam minio-iam-info.zip
-  # Take over MinIO's address, and move the objects while clients use them
+  # Take over the address of MinIO, and move the objects while clients use them
   minikv import --move --from http://127.0.0.1:9100 --listen :9000 --delete-source")]
 pub struct ImportArgs {
     #[command(flatten)]
