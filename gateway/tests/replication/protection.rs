@@ -118,6 +118,21 @@ fn site_that_cannot_encrypt_gets_encrypted_objects_only_if_that_is_allowed() {
 }
 
 #[test]
+fn unencrypted_replica_is_counted_although_its_write_got_no_response() {
+    let there = Side::start();
+    let relay = Relay::start(&there.address, |head| {
+        if head.starts_with("PUT /photos/secret") {
+            Action::LoseResponse
+        } else {
+            Action::Hide(SSE)
+        }
+    });
+    let pair = through(there, &relay);
+    put_with(&pair.here, "/photos/secret", &[(SSE, "AES256")]);
+    assert_eq!(pair.skipped(), ["1 unencrypted"]);
+}
+
+#[test]
 fn every_body_has_its_md5_also_at_a_site_that_rejects_other_checksums() {
     let there = Side::start();
     let relay = Relay::start(&there.address, |head| {

@@ -73,6 +73,21 @@ impl ReplicationLink {
         Ok(())
     }
 
+    /// For a replica whose write was interrupted before its encryption was confirmed.
+    pub async fn count_if_unencrypted(
+        &self,
+        source: VersionToReplicate<'_>,
+    ) -> Result<(), ReplicateError> {
+        let head = head_object(&self.ctx, &self.reader(), self.get(source)).await?;
+        if self.needs_encryption(head.record.guard())
+            && let Some(replica) = self.replica_of(source.key, source.revision).await?
+            && !replica.is_encrypted
+        {
+            self.skip(SkipReason::Unencrypted, source.key).await?;
+        }
+        Ok(())
+    }
+
     /// Returns why the locks still differ, if they do.
     pub async fn send_lock(
         &self,

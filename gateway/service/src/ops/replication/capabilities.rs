@@ -120,8 +120,13 @@ impl ReplicationLink {
         let settings = self
             .setting(&self.capabilities.encryption, "encryption")
             .await?;
-        let mut rules = settings.all("Rule");
-        let has_default = rules.any(|it| it.all("ApplyServerSideEncryptionByDefault").count() > 0);
-        Ok(guard.and_then(Guard::name).filter(|_| !has_default))
+        let rules = settings.all("Rule");
+        let mut defaults = rules.flat_map(|it| it.all("ApplyServerSideEncryptionByDefault"));
+        Ok(match defaults.next() {
+            // The default may have been removed since it was read.
+            Some(default) if default.text_of("SSEAlgorithm") == "AES256" => Some("AES256"),
+            Some(_) => None,
+            None => guard.and_then(Guard::name),
+        })
     }
 }
