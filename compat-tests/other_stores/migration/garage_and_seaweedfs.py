@@ -184,9 +184,10 @@ def keys_that_seaweedfs_skips_are_imported_with_their_history(lab: Lab) -> None:
             old.s3.put_object(Bucket="skipped", Key=key, Body=body)
     assert not {line["Key"] for line in old.listed("skipped")} & set(skipped), "SeaweedFS no longer skips these keys"
     for flags, field in [(["--dry-run"], "copied"), ([], "copied"), (["--prefix", "photos"], "present")]:
-        result = lab.import_from(old.url, "skipped", "--no-settings", *flags)
+        done = lab.server.run("import", "--json", "--from", old.url, "--bucket", "skipped", "--no-settings", *flags)
+        result = json.loads(done.stdout)
         assert result["listed"] == result[field] == 1005 + 2 * len(skipped), result
-        assert any("out of order" in warning for warning in result["warnings"]), result
+        assert done.returncode == 1 and "out of order" in done.stderr, done
     for key in skipped:
         assert lab.new.history("skipped", key) == [b"two", b"one"], key
 
