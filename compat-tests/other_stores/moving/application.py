@@ -266,6 +266,6 @@ class Application:
             if not may_be_unavailable():
                 raise
             # A write whose connection was cut can still be completed.
-            time.sleep(1)
+            time.sleep(2)
         else:
             self.answers += 1

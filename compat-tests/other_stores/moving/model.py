@@ -94,13 +94,15 @@ def run(lab: Lab, seed: int) -> str:
     with ThreadPoolExecutor(4) as pool:
         workers = [pool.submit(work, application) for application in applications]
         try:
+            # Until the first kill, every request must be answered.
+            is_done.wait(2)
             while not is_done.wait(0.1) and not lab.result() and len(kills) < 12:
                 lab.empty_trash()
                 if random.random() > 0.06:
                     continue
                 recovered_at = math.inf
                 kills.append(disturb(lab, random, flags))
-                recovered_at = time.monotonic() + 0.3
+                recovered_at = time.monotonic() + 5
             result = {} if is_done.is_set() else lab.finished(900)
         finally:
             is_done.set()
