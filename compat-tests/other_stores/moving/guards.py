@@ -78,10 +78,10 @@ def source_is_kept_until_its_deletion_is_confirmed(lab: Lab) -> None:
     # A client that has found the private port.
     lab.old.put_object(Bucket="box", Key="kept", Body=b"stray")
     lab.start_move(*DELETING)
-    result = lab.finished()
-    assert not result["directories"] and [line.split(":")[0] for line in result["remaining"]] == ["box/kept"], result
+    until("the command has given up", lambda: "still being served" in lab.output(), 60)
+    assert not lab.result() and "box/kept: it has versions that minikv did not get" in lab.output()
     assert (names(lab.old), names(lab.front)) == (["kept"], ["kept", "replaced"])
-    assert lab.stop_move() == 0
+    assert lab.stop_move() == 1
     done = subprocess.run(lab.import_line("--preserve", "--delete"), env=lab.server.environment, capture_output=True, text=True, check=False)
     assert done.returncode == 5 and "was moved here" in done.stderr, done
 

@@ -101,7 +101,7 @@ impl Census {
 }
 
 impl Mover<'_> {
-    /// Sets the total of the progress. Fails if the move must not go on, unless it has passed this check before.
+    /// Counts the objects for the progress display. Fails if some cannot be moved, unless the check has passed before.
     pub(super) async fn check(&self) -> Result<(), Failure> {
         let (mut census, output) = (Census::default(), self.import.output);
         let unfinished = self.buckets.values();

@@ -63,7 +63,7 @@ async fn crc(client: &CliClient, body: ResponseBody) -> Result<u64, Failure> {
 }
 
 impl<'a> Mover<'a> {
-    /// The headers of the key's newest version at the source. `None` if it has no versions.
+    /// The headers of the key's newest version at the source. `None` if it is known to have no versions.
     pub(super) async fn head_at_source(
         &self,
         bucket: &MovingBucket<'a>,
@@ -80,7 +80,9 @@ impl<'a> Mover<'a> {
         let is_marker = head.headers.contains_key("x-amz-delete-marker");
         match (head.status, code) {
             _ if is_marker => Ok(Some(head.headers)),
-            (StatusCode::NOT_FOUND, "NoSuchKey" | "") => Ok(None),
+            (StatusCode::NOT_FOUND, "NoSuchKey") => Ok(None),
+            // This need not come from MinIO, so the listing decides.
+            (StatusCode::NOT_FOUND, "") => Ok(Some(head.headers)),
             (_, "XMinioInvalidObjectName" | "KeyTooLongError") => Ok(None),
             // An object that is encrypted with its client's key causes status 400.
             (StatusCode::OK | StatusCode::BAD_REQUEST, _) => Ok(Some(head.headers)),
@@ -238,6 +240,9 @@ impl<'a> Mover<'a> {
         key: &str,
         copies: &[Version],
     ) -> Result<(), Failure> {
+        if copies.iter().any(|copy| copy.preserved_ms.is_none()) {
+            return Err(differs("minikv has a version that the move did not write"));
+        }
         for copy in copies {
             let call = ClientCall::new(Method::DELETE).bucket(bucket.name).key(key);
             let call = call.version(Some(&copy.id)).header(BYPASS, "true");

@@ -55,9 +55,9 @@ use ledger::{Ledger, Stage};
 #[command(next_help_heading = "Moving from MinIO")]
 pub struct MoveArgs {
     /// Serve MinIO's clients from minikv, and move the objects meanwhile; implies --preserve
-    #[arg(long = "move", id = "move", requires_all = ["from", "listen"], conflicts_with_all = ["prefix", "into", "tenant", "delete", "overwrite", "skip_denied"])]
+    #[arg(long = "move", id = "move", requires_all = ["from", "listen"], conflicts_with_all = ["prefix", "into", "tenant", "delete", "overwrite", "skip_denied", "allow_expiry"])]
     pub is_on: bool,
-    /// Address that MinIO used to have, such as :9000
+    /// Address that the clients of MinIO use, such as :9000
     #[arg(long, value_name = "ADDRESS", requires = "move")]
     listen: Option<ListenAddr>,
     /// Certificate for --listen, in PEM format

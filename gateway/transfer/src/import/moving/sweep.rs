@@ -258,6 +258,7 @@ impl<'a> Mover<'a> {
             keep(
                 "it has versions that minikv did not get, because they were excluded, hidden or written later",
             );
+            remains.borrow_mut().missing += 1;
         } else if self.args.delete_source && has_compliance_lock(&key) {
             keep("moved, but it has a compliance lock");
         } else if self.args.delete_source {
