@@ -24,9 +24,10 @@
 //!   version 17  spare stages
 //!   version 18  bucket snapshots
 //!   version 19  suspended tenants
+//!   version 20  moves from MinIO
 //! ```
-//! This build may write all of these from its start, because every store migrates to version 19
-//! (`node::migration`).
+//! This build may write everything up to version 19 from its start, because every store migrates to
+//! that version (`node::migration`).
 //!
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -49,8 +50,10 @@ impl ClusterVersion {
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The version of release 0.6. Every node and gateway of a cluster must be able to read it.
     pub const OLDEST: ClusterVersion = ClusterVersion(19);
+    /// The version of release 0.7.
+    pub const V20: ClusterVersion = ClusterVersion(20);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(19);
+    pub const NEWEST: ClusterVersion = ClusterVersion::V20;
 }
 
 impl std::fmt::Display for ClusterVersion {
