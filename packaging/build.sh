@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds a Debian package and a tarball.
-#   packaging/build.sh              an optimized, statically linked build that runs on any Linux; takes 20 minutes
+#   packaging/build.sh              an optimized, statically linked build that runs on any Linux
 #   packaging/build.sh BINARY DIR   package an existing binary into DIR (default: ./packages)
 set -euo pipefail
 cd "$(dirname "$0")/.."

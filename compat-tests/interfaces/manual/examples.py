@@ -39,6 +39,7 @@ PAGES_RUN_ELSEWHERE = {
 # A page, text that identifies one of its blocks, and the reason.
 EXCLUDED = [
     (README, "cargo run", "builds the binary under test"),
+    (README, "helm install", "needs Docker, systemd and Kubernetes; see compat-tests/deployment"),
     ("guides/notifications.md", "target add hooks", "run by gateway/tests/notify/manual.rs"),
     ("guides/notifications.md", "target add events", "run by gateway/tests/notify/brokers.rs"),
     *(("guides/sso.md", marker, "run by integrations/sso/keycloak_and_samba.py") for marker in ["kcadm.sh", "realms/corp", "samba-tool", "idp add ad"]),
@@ -102,14 +103,22 @@ def serve(machine: Machine, documents: dict[str, object], tls: bool) -> list[str
     return posted
 
 
-def readme(node: Machine, with_drives: Machine, *_: Machine) -> None:
+def readme(node: Machine, old_store: Machine, with_drives: Machine, *_: Machine) -> None:
     node.start()
     expect("README.md", node.follow(README, "export PATH"))
+    expect("1 written", node.follow(README, "minikv backup"))
+    node.run("minikv get demo/README.md | cmp - README.md")
+
+    old_store.variables |= {"MINIKV_ROOT_ACCESS_KEY": "operator", "MINIKV_ROOT_SECRET_KEY": SECRET}
+    old_store.start()
+    old_store.run("minikv bucket create photos && minikv put photos/a README.md")
+    node.values = {"http://minio:9000": "http://10.0.0.2:9000", "=KEY": "=operator", "=SECRET": f"={SECRET}"}
+    node.follow(README, "minikv import")
+    expect("hello", node.run("minikv get photos/a"))
+
     expect("revision", node.follow(README, "curl -u"))
-    key = node.follow(README, "tenant create")
-    access, secret = re.findall(r"(?:access|secret) key +(\S+)", key)
-    node.values = {"KEY_ID=...": f"KEY_ID={access}", "ACCESS_KEY=...": f"ACCESS_KEY={secret}"}
-    expect("denied", node.follow(README, "user create bob"))
+    access, secret = re.findall(r"(?:access|secret) key +(\S+)", node.follow(README, "tenant create"))
+    node.run(f"export AWS_ACCESS_KEY_ID={access} AWS_SECRET_ACCESS_KEY={secret}; minikv bucket create images && minikv user create bob")
     expect("bob", node.run("minikv user ls --tenant acme"))
     with_drives.follow(README, "minikv server")
 
