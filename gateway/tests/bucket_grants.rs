@@ -87,3 +87,62 @@ fn grant_gives_no_more_than_the_caller_has_and_names() {
         rejected(dir, &format!("bucket grant {rest} --read-only"), message);
     }
 }
+
+#[test]
+fn one_command_creates_a_user_with_a_bucket_and_a_key() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start_node(dir, &[]);
+    let create = |rest: &str| {
+        let created = cli(dir, &format!("user create {rest} --create-key --json"));
+        Key::of(&serde_json::from_str(&created).unwrap())
+    };
+    let list = |key: &Key, bucket| key.send(&server.s3, "s3", "GET", bucket, b"").0;
+    cli(dir, "tenant create acme");
+    cli(dir, "bucket create other");
+    cli(dir, "bucket create logs --tenant acme");
+
+    let writer = create("writer --bucket demo --read-write");
+    assert!(may_write(&server, &writer, "a"));
+    assert_eq!(list(&writer, "/other"), 403);
+    let reader = create("reader --bucket demo --read-only");
+    assert_eq!(list(&reader, "/demo"), 200);
+    assert!(!may_write(&server, &reader, "a"));
+    let of_acme = create("cora --bucket acme:logs --read-only");
+    assert_eq!(list(&of_acme, "/logs"), 200);
+
+    let said = cli(
+        dir,
+        "user create app --bucket demo --read-write --create-key",
+    );
+    assert!(
+        said.starts_with("created user app with read-write access to demo\naccess key "),
+        "{said}"
+    );
+    assert_eq!(
+        cli(dir, "user create keyless --bucket demo --read-only"),
+        "created user keyless with read-only access to demo\n"
+    );
+}
+
+#[test]
+fn failed_creation_leaves_no_new_user_and_keeps_an_existing_one() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start_node(dir, &[]);
+    let ann = Key::of_new_user(dir, "ann", "readwrite");
+    for (rest, message) in [
+        ("app --bucket none --read-only", "user app was not created"),
+        ("app --bucket demo", "--read-only"),
+        ("app --read-write", "--bucket"),
+        (
+            "app --bucket demo --read-only --read-write",
+            "cannot be used",
+        ),
+        ("ann --bucket none --read-only", "already"),
+    ] {
+        rejected(dir, &format!("user create {rest} --create-key"), message);
+    }
+    assert!(may_write(&server, &ann, "a"));
+    cli(dir, "user create app --bucket demo --read-only");
+}

@@ -336,6 +336,27 @@ fn bucket_in_place_of_a_key_gets_the_right_command() {
 }
 
 #[test]
+fn listing_of_a_bare_name_says_whether_it_is_a_bucket() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start(dir, &[]);
+    cli(dir, "put demo-notes /dev/null");
+    for command in ["ls", "range"] {
+        let hint = |name| {
+            let notes = run(dir, &[command, name, "--json"]).stderr;
+            serde_json::from_slice::<serde_json::Value>(&notes).unwrap()["hint"]["instead"].clone()
+        };
+        assert!(cli(dir, &format!("{command} demo")).contains("demo-notes"));
+        assert_eq!(hint("demo"), format!("minikv {command} demo/"));
+        assert_eq!(
+            hint("none"),
+            format!("minikv bucket ls, and then minikv {command} BUCKET/")
+        );
+        assert_eq!(text(&run(dir, &[command, "demo-"]).stderr), "");
+    }
+}
+
+#[test]
 fn link_is_signed_for_the_public_url() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

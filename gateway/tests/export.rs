@@ -373,6 +373,49 @@ fn export_from_a_backup_needs_only_the_requested_data() {
     assert!(!dir.join("out").exists());
 }
 
+#[test]
+fn exact_key_exports_no_other_file_that_begins_with_it() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start(dir, &[]);
+    for key in ["report.md", "report.md.bak", "2026", "2026/a", "2026-old/a"] {
+        cli(dir, &format!("put demo/{key} /dev/null"));
+    }
+    cli(dir, "backup vault");
+    let check = |source: &str| {
+        for (name, expected) in [
+            ("report.md", vec!["report.md"]),
+            ("report", vec!["report.md", "report.md.bak"]),
+            ("2026", vec!["2026%", "2026/a"]),
+        ] {
+            let listed = cli(dir, &format!("export demo/{name} --list{source}"));
+            assert_eq!(listed.lines().count(), expected.len(), "{listed}");
+            cli(dir, &format!("export demo/{name} out{source}"));
+            assert_eq!(
+                BTreeSet::from_iter(contents(&dir.join("out")).into_keys()),
+                expected.into_iter().map(PathBuf::from).collect(),
+                "{name}{source}"
+            );
+            std::fs::remove_dir_all(dir.join("out")).unwrap();
+        }
+    };
+    check("");
+    drop(server);
+    check(" --backup vault");
+    if !process::five_nodes::skips("exports from the data directory") {
+        check(" --stopped");
+    }
+}
+
+#[test]
+fn help_of_backup_and_restore_shows_how_to_get_one_file_back() {
+    let home = tempfile::tempdir().unwrap();
+    for line in ["backup --help", "restore --help", "restore -h"] {
+        let help = cli(home.path(), line);
+        assert!(help.contains("minikv export photos/2026/a.jpg"), "{help}");
+    }
+}
+
 /// The page files of a shard in the only backup of a destination, in the order of their rows.
 fn pages_of(vault: &Path, shard: VShard) -> Vec<PathBuf> {
     let packed = std::fs::read(&backup::files(&vault.join("backups"))[0]).unwrap();

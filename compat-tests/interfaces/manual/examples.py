@@ -106,6 +106,7 @@ def serve(machine: Machine, documents: dict[str, object], tls: bool) -> list[str
 def readme(node: Machine, old_store: Machine, with_drives: Machine, *_: Machine) -> None:
     node.start()
     expect("README.md", node.follow(README, "export PATH"))
+    expect("secret key", node.follow(README, "user create app"))
     expect("1 written", node.follow(README, "minikv backup"))
     node.run("minikv get demo/README.md | cmp - README.md")
 

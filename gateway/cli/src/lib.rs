@@ -131,7 +131,7 @@ enum Command {
     Replication(replication::ReplicationArgs),
     /// Copy buckets from another S3 store, such as MinIO
     Import(Box<import::ImportArgs>),
-    /// Export the objects in a bucket as plain files
+    /// Export objects as plain files, from a server or a backup
     Export(Box<export::ExportArgs>),
     /// Back up a running store or cluster to a directory or another S3 store
     Backup(Box<backup::BackupArgs>),

@@ -39,37 +39,45 @@ impl Resolved {
         )
     }
 
-    /// For a command that takes a prefix.
+    /// For a command that takes a prefix. Returns whether the name is that of a bucket.
     pub async fn hint_if_bucket(
         &self,
         client: &CliClient,
         port: Port,
         command: &str,
         output: Output,
-    ) {
-        if self.is_bucket(client, port).await {
+    ) -> bool {
+        let is_bucket = self.is_bucket(client, port).await;
+        if is_bucket {
             output.hint(
                 &self.not_a_key(),
                 &format!("minikv {command} {}/", self.key),
             );
         }
+        is_bucket
     }
 
-    /// Says where a listing without results has looked.
+    /// Says where the listing of a bare name has looked, if it found nothing or the name is also a bucket's.
     pub async fn hint_for_listing(
         &self,
         client: &CliClient,
         port: Port,
         command: &str,
+        listed: &Result<u64, Failure>,
         output: Output,
     ) {
-        if self.is_bare && self.key.is_empty() {
+        let has_found_nothing = match listed {
+            Ok(count) => *count == 0,
+            Err(failure) if failure.code.as_deref() == Some("AccessDenied") => true,
+            Err(_) => return,
+        };
+        let is_bucket = self.hint_if_bucket(client, port, command, output).await;
+        if self.is_bare && has_found_nothing && !is_bucket {
             output.hint(
                 &format!("nothing to list in your default bucket, {}", self.bucket),
                 &format!("minikv bucket ls, and then minikv {command} BUCKET/"),
             );
         }
-        self.hint_if_bucket(client, port, command, output).await;
     }
 
     /// Explains why a bare key was not found. The server's message is about a bucket that the user
@@ -112,13 +120,6 @@ pub async fn is_bucket(client: &CliClient, port: Port, name: &str) -> bool {
         Port::Http => ClientCall::key_value(Method::GET, name).query("limit", "1"),
     };
     check_bucket_name(without_tenant(name)).is_ok() && client.send(call.once()).await.is_ok()
-}
-
-pub fn found_nothing(listed: &Result<u64, Failure>) -> bool {
-    match listed {
-        Ok(count) => *count == 0,
-        Err(failure) => failure.code.as_deref() == Some("AccessDenied"),
-    }
 }
 
 /// What to run instead of an object command that was given a bucket.

@@ -131,9 +131,7 @@ pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
                 description,
                 ..KeyRequest::default()
             };
-            let call = ClientCall::new(Method::POST).path("/admin/v1/access-keys");
-            let made: KeyAnswer = tenant_scope.change(with_json(call, &request)).await?;
-            show(&made, output)
+            show(&create(&tenant_scope, &request).await?, json!({}), output)
         }
         AccessKeyCommand::Ls { user, tenant_scope } => {
             let mut call = tenant_scope.call(Method::GET, &["access-keys"]);
@@ -175,7 +173,7 @@ pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
         }
         AccessKeyCommand::Rotate(key) => {
             let made: KeyAnswer = change(&key, Method::POST, "rotate").await?;
-            show(&made, output)
+            show(&made, json!({}), output)
         }
         AccessKeyCommand::Disable(key) => {
             done(&key, Method::POST, "disable", "disabled", output).await
@@ -211,14 +209,25 @@ fn token(ttl: u64, target: &ConnectionArgs, output: Output) -> Result<(), Failur
     )
 }
 
-fn show(made: &KeyAnswer, output: Output) -> Result<(), Failure> {
+pub(super) async fn create(
+    scope: &TenantScopeArgs,
+    request: &KeyRequest,
+) -> Result<KeyAnswer, Failure> {
+    let call = ClientCall::new(Method::POST).path("/admin/v1/access-keys");
+    scope.change(with_json(call, request)).await
+}
+
+/// Prints a key with its secret. Under `--json`, both are added to the fields of `json`.
+pub(super) fn show(made: &KeyAnswer, mut json: Value, output: Output) -> Result<(), Failure> {
     let KeyAnswer {
         access_key,
         secret_key,
     } = made;
+    json["access_key"] = json!(access_key);
+    json["secret_key"] = json!(secret_key);
     let shown = output.answer_or_stop(
         || format!("access key  {access_key}\nsecret key  {secret_key}      (shown only once)"),
-        || json!({ "access_key": access_key, "secret_key": secret_key }),
+        || json,
     );
     shown.map_err(|_| {
         let what = format!("cannot write the secret of access key {access_key} to standard output");

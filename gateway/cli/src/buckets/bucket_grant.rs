@@ -59,23 +59,10 @@ pub async fn set(
     level: Option<AccessLevel>,
     output: Output,
 ) -> Result<(), Failure> {
-    if let Some((named, bucket)) = split_tenant(&args.name) {
-        let tenant = args.scope.tenant.get_or_insert_with(|| named.to_owned());
-        qualified(tenant, &args.name).map_err(|why| Failure::new(Exit::Usage, why))?;
-        args.name = bucket.to_owned();
-    }
+    let bucket = take_tenant(&args.name, &mut args.scope)?;
     let kind = if args.user.is_some() { "user" } else { "group" };
-    let (bucket, name) = (args.name, args.user.or(args.group).unwrap_or_default());
-    let call = |method| {
-        args.scope
-            .call(method, &["buckets", &bucket, "access"])
-            .query(kind, &name)
-    };
-    let call = match level {
-        Some(level) => call(Method::PUT).query("level", level.name()),
-        None => call(Method::DELETE),
-    };
-    let grant: BucketGrant = ask(&args.scope.target, call).await?;
+    let name = args.user.or(args.group).unwrap_or_default();
+    let grant = request(&args.scope, bucket, kind, &name, level).await?;
     let text = match level {
         Some(level) => format!("granted {kind} {name} {} access to {bucket}", level.name()),
         None if grant.changed => format!("revoked the grant of {kind} {name} for {bucket}"),
@@ -93,4 +80,37 @@ pub async fn set(
         );
     }
     Ok(())
+}
+
+/// Returns the bucket's own name. If `name` has a tenant, that becomes the tenant of `scope`.
+pub(crate) fn take_tenant<'a>(
+    name: &'a str,
+    scope: &mut TenantScopeArgs,
+) -> Result<&'a str, Failure> {
+    let Some((named, bucket)) = split_tenant(name) else {
+        return Ok(name);
+    };
+    let tenant = scope.tenant.get_or_insert_with(|| named.to_owned());
+    qualified(tenant, name).map_err(|why| Failure::new(Exit::Usage, why))?;
+    Ok(bucket)
+}
+
+/// Grants or revokes a bucket. `kind` is `user` or `group`.
+pub(crate) async fn request(
+    scope: &TenantScopeArgs,
+    bucket: &str,
+    kind: &'static str,
+    name: &str,
+    level: Option<AccessLevel>,
+) -> Result<BucketGrant, Failure> {
+    let call = |method| {
+        scope
+            .call(method, &["buckets", bucket, "access"])
+            .query(kind, name)
+    };
+    let call = match level {
+        Some(level) => call(Method::PUT).query("level", level.name()),
+        None => call(Method::DELETE),
+    };
+    ask(&scope.target, call).await
 }

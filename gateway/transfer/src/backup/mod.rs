@@ -66,6 +66,8 @@ use minikv_client::output::Output;
 #[command(after_help = "\
 A backup is a point-in-time copy of the whole store or cluster: objects, versions, buckets, users, quotas and keys. It contains all of the store's secrets, and is encrypted only with --password-file, which a new destination in a bucket requires. The server stays online during the backup. Only data that the destination does not have yet is copied, including after an interruption.
 
+To get single files back, use `minikv export --backup`. To get the whole store back, use `minikv restore`.
+
 Examples:
   minikv backup /mnt/backup --keep 30
   minikv backup /mnt/backup --every 6h --keep 28
@@ -73,7 +75,9 @@ Examples:
   minikv backup /mnt/offsite --password-file backup.password
   minikv backup /mnt/backup --list
   # Check every byte of the latest backup
-  minikv backup /mnt/backup --verify")]
+  minikv backup /mnt/backup --verify
+  # Get one file back, as ./recovered/2026/a.jpg
+  minikv export photos/2026/a.jpg ./recovered --backup /mnt/backup")]
 pub struct BackupArgs {
     /// Backup destination: a directory, or s3://BUCKET/PREFIX in another store
     destination: String,

@@ -41,6 +41,8 @@ const OR_ACCEPT: &str =
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
+This restores the whole store. To get one file, folder or bucket back, use `minikv export --backup`, which needs no server.
+
 The data directory must be new or empty. The result is a single node with the original store's keys, even if the backup was taken from a cluster. Other nodes can then join it.
 
 With drives, large objects are packed onto them during the restore, so the data directory may be smaller than the backup. The drives must be empty. Any backup can be restored with or without drives.
@@ -49,6 +51,8 @@ A standby is a restore that stays up to date with a running store, its primary. 
 
 Examples:
   minikv restore /mnt/backup --data-dir /srv/minikv
+  # Get one file back instead, as ./recovered/2026/a.jpg
+  minikv export photos/2026/a.jpg ./recovered --backup /mnt/backup
   # Restore the last backup of that day
   minikv restore /mnt/backup --name 20261224 --data-dir ./yesterday
   minikv restore /mnt/backup --data-dir /ssd/minikv --drives '/mnt/d{1...6}'

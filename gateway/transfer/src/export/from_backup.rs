@@ -24,7 +24,7 @@ use minikv_service::store::{ContentBytes, Stage};
 use minikv_state::keys;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{ExportSummary, Object, PARALLEL, Pass};
+use super::{ExportSummary, Object, PARALLEL, Pass, Selection};
 use crate::backup::reader::{BackedUpObject, BackupReader};
 use minikv_client::exit::{Exit, Failure, chain};
 use minikv_client::output::Output;
@@ -51,21 +51,25 @@ impl<'a> BackupExport<'a> {
         })
     }
 
-    pub async fn all(&self, prefix: &str, mut pass: Pass<'_>) -> Result<ExportSummary, Failure> {
+    pub async fn all(
+        &self,
+        selection: Selection<'_>,
+        mut pass: Pass<'_>,
+    ) -> Result<ExportSummary, Failure> {
         let ring = match pass {
             Pass::Write(_) => Some(self.key_ring().await?),
             _ => None,
         };
         let (mut done, bar) = (ExportSummary::default(), self.output.progress_bar(0));
         for vshard in (0..=u8::MAX).map(VShard) {
-            let mut range = keys::currents(vshard, self.id, prefix.as_bytes());
+            let mut range = keys::currents(vshard, self.id, selection.prefix.as_bytes());
             loop {
-                let found = match self.reader.objects(&mut range).await {
+                let mut found = match self.reader.objects(&mut range).await {
                     Ok(Some(found)) => found,
                     Ok(None) => break,
                     Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
                     // A file whose object cannot be listed is not written either. The next pass reports it.
-                    Err(_) if matches!(pass, Pass::Survey(..)) => break,
+                    Err(_) if pass.is_preliminary() => break,
                     // The other shards have pages of their own.
                     Err(failure) => {
                         done.is_incomplete = true;
@@ -73,6 +77,7 @@ impl<'a> BackupExport<'a> {
                         break;
                     }
                 };
+                found.retain(|object| selection.includes(&object.version.key));
                 let objects = found
                     .iter()
                     .map(|object| Object::from_version(&object.version))

@@ -52,6 +52,8 @@ const PARALLEL: usize = 8;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
+If an object has exactly the given key, other keys that begin with it are not exported, except those in a folder with the same name.
+
 Running the command again writes only new and changed objects. Keys that are not usable as file names, or that look like escaped ones, are escaped with %. For example, if both `a` and `a/b` exist, object `a` is written to the file `a%`.
 
 Examples:
@@ -65,7 +67,7 @@ Examples:
   minikv export photos --backup /mnt/backup --name 20261224 --list")]
 #[command(mut_group("BackupBucketArgs", |group| group.requires("backup")))]
 pub struct ExportArgs {
-    /// BUCKET or BUCKET/PREFIX to export
+    /// BUCKET, BUCKET/KEY or BUCKET/PREFIX to export
     #[arg(value_name = "BUCKET")]
     from: String,
     /// Output directory; created if necessary
@@ -118,14 +120,37 @@ impl Object {
     }
 }
 
+/// The objects of a bucket that are exported.
+#[derive(Clone, Copy, Default)]
+struct Selection<'a> {
+    prefix: &'a str,
+    /// An object has the prefix as its key.
+    is_key: bool,
+}
+
+impl Selection<'_> {
+    /// A key also selects the folder with its name, because the object may only mark that folder.
+    fn includes(&self, key: &[u8]) -> bool {
+        key.strip_prefix(self.prefix.as_bytes())
+            .is_some_and(|rest| !self.is_key || rest.is_empty() || rest.starts_with(b"/"))
+    }
+}
+
 /// What is done with the objects that a listing returns.
 enum Pass<'a> {
+    /// Notes whether an object has this key.
+    Find(&'a str, &'a mut bool),
     List,
     Survey(&'a Destination, &'a mut Survey),
     Write(&'a Destination),
 }
 
 impl<'a> Pass<'a> {
+    /// Whether another pass follows, which reports what cannot be listed.
+    fn is_preliminary(&self) -> bool {
+        matches!(self, Pass::Find(..) | Pass::Survey(..))
+    }
+
     /// Handles these objects, or returns where they must be written.
     fn visit(
         &mut self,
@@ -133,6 +158,7 @@ impl<'a> Pass<'a> {
         output: Output,
     ) -> Result<Option<&'a Destination>, Failure> {
         match self {
+            Pass::Find(key, found) => **found |= objects.iter().any(|object| object.key == *key),
             Pass::List => list(objects, output)?,
             Pass::Survey(destination, survey) => destination.survey(objects, survey),
             Pass::Write(destination) => return Ok(Some(*destination)),
@@ -193,7 +219,10 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
             let export = BackupExport::new(&reader, bucket, output).await?;
             let store = presence::store_name(reader.cluster()?);
             let destination = dir.map(|dir| Destination::new(dir, &store, bucket, args.overwrite));
-            let done = run_passes(destination, async |pass| export.all(prefix, pass).await).await?;
+            let done = run_passes(prefix, destination, async |keys, pass| {
+                export.all(keys, pass).await
+            })
+            .await?;
             let has_found_nothing = done.written + done.there + done.failed == 0;
             if has_found_nothing && dir.is_some() && !prefix.is_empty() && !done.is_incomplete {
                 let what = format!("backup {} has no {}", reader.name(), visible(from));
@@ -246,21 +275,29 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
 
 /// Without a destination, only lists the objects.
 async fn run_passes(
+    prefix: &str,
     destination: Option<Destination>,
-    run: impl AsyncFn(Pass<'_>) -> Result<ExportSummary, Failure>,
+    run: impl AsyncFn(Selection<'_>, Pass<'_>) -> Result<ExportSummary, Failure>,
 ) -> Result<ExportSummary, Failure> {
+    let mut keys = Selection {
+        prefix,
+        is_key: false,
+    };
+    if !prefix.is_empty() && !prefix.ends_with('/') {
+        run(keys, Pass::Find(prefix, &mut keys.is_key)).await?;
+    }
     let Some(destination) = &destination else {
-        return run(Pass::List).await;
+        return run(keys, Pass::List).await;
     };
     if destination.needs_survey() {
         let mut survey = Survey::default();
-        run(Pass::Survey(destination, &mut survey)).await?;
+        run(keys, Pass::Survey(destination, &mut survey)).await?;
         let fix = "export into a new directory, or add --overwrite to replace such files";
         survey
             .require_own_files()
             .map_err(|failure| failure.fix(fix))?;
     }
-    into_directory(&destination.dir, run(Pass::Write(destination))).await
+    into_directory(&destination.dir, run(keys, Pass::Write(destination))).await
 }
 
 /// Creates the directory and runs the export.
@@ -292,7 +329,8 @@ async fn from_server(
                 let export = PartialExport::new(store, bucket, output).await?;
                 let name = presence::store_name(store.node.cluster_id());
                 let to = dir.map(|dir| Destination::new(dir, &name, bucket, args.overwrite));
-                return run_passes(to, async |pass| export.all(prefix, pass).await).await;
+                return run_passes(prefix, to, async |keys, pass| export.all(keys, pass).await)
+                    .await;
             }
         };
         (target, Some(stopped), primary)
@@ -307,8 +345,8 @@ async fn from_server(
     };
     let name = default_bucket::full_name(&client, bucket).await?;
     let destination = dir.map(|dir| Destination::new(dir, &store, &name, args.overwrite));
-    let mut done = run_passes(destination, async |pass| {
-        all(&client, bucket, prefix, pass, output).await
+    let mut done = run_passes(prefix, destination, async |keys, pass| {
+        all(&client, bucket, keys, pass, output).await
     })
     .await?;
     done.is_incomplete = stopped.is_some_and(|stopped| !stopped.losses.is_empty());
@@ -334,7 +372,7 @@ fn list(objects: &[Object], output: Output) -> Result<(), Failure> {
 async fn all(
     client: &CliClient,
     bucket: &str,
-    prefix: &str,
+    keys: Selection<'_>,
     mut pass: Pass<'_>,
     output: Output,
 ) -> Result<ExportSummary, Failure> {
@@ -346,12 +384,13 @@ async fn all(
             .bucket(bucket)
             .query("list-type", "2")
             .query("encoding-type", "url")
-            .query("prefix", prefix);
+            .query("prefix", keys.prefix);
         if !token.is_empty() {
             call = call.query("continuation-token", &token);
         }
         let page = client.send_xml(call).await?;
-        let objects: Vec<Object> = page.all("Contents").filter_map(object).collect();
+        let mut objects: Vec<Object> = page.all("Contents").filter_map(object).collect();
+        objects.retain(|object| keys.includes(object.key.as_bytes()));
         if let Some(to) = pass.visit(&objects, output)? {
             bar.inc_length(objects.iter().map(|object| object.size).sum());
             let bar = &bar;

@@ -13,7 +13,7 @@ use minikv_server::offline::PartialStore;
 use minikv_service::ops::decode_version;
 use minikv_service::store::{GatewayStore, ListItem, ListPoint, ListRequest, Version};
 
-use super::{ExportSummary, Object, Pass};
+use super::{ExportSummary, Object, Pass, Selection};
 use minikv_client::exit::{Exit, Failure, chain};
 use minikv_client::output::{Output, visible};
 
@@ -57,23 +57,29 @@ impl<'a> PartialExport<'a> {
         })
     }
 
-    pub async fn all(&self, prefix: &str, mut pass: Pass<'_>) -> Result<ExportSummary, Failure> {
+    pub async fn all(
+        &self,
+        keys: Selection<'_>,
+        mut pass: Pass<'_>,
+    ) -> Result<ExportSummary, Failure> {
         let (mut done, bar) = (ExportSummary::default(), self.output.progress_bar(0));
         done.missing_groups = self.source.missing.iter().map(|id| id.0).collect();
         for group in self.store.kv().local_groups() {
             let mut next = Some(ListPoint::default());
             while let Some(from) = next.take() {
-                let versions;
-                (versions, next) = match page(self.source, group, self.id, prefix, from).await {
+                let mut versions;
+                (versions, next) = match page(self.source, group, self.id, keys.prefix, from).await
+                {
                     Ok(page) => page,
                     // The next pass reports it.
-                    Err(_) if matches!(pass, Pass::Survey(..)) => break,
+                    Err(_) if pass.is_preliminary() => break,
                     Err(failure) => {
                         done.is_incomplete = true;
                         bar.suspend(|| self.output.warn(&failure));
                         break;
                     }
                 };
+                versions.retain(|version| keys.includes(&version.key));
                 let objects = versions.iter().map(Object::from_version);
                 let objects = objects.collect::<Result<Vec<Object>, Failure>>()?;
                 let Some(to) = pass.visit(&objects, self.output)? else {

@@ -17,7 +17,7 @@ use walkdir::WalkDir;
 
 use super::destination::{Destination, Survey};
 use super::file_names::{create_parents, file_path};
-use super::{ExportSummary, Pass, all, into_directory};
+use super::{ExportSummary, Pass, Selection, all, into_directory};
 use crate::objects::partial_file::PartialFile;
 use minikv_client::connection::ConnectionArgs;
 use minikv_client::declared;
@@ -151,7 +151,8 @@ impl TenantExport<'_> {
             let pass = Pass::Survey(&destination, &mut survey);
             // A bucket that cannot be listed is not written either. The next pass reports it.
             if destination.needs_survey()
-                && let Err(failure) = all(&self.client, &name, "", pass, self.output).await
+                && let Err(failure) =
+                    all(&self.client, &name, Selection::default(), pass, self.output).await
                 && failure.exit == Exit::Unavailable
             {
                 return Err(failure);
@@ -204,7 +205,7 @@ impl TenantExport<'_> {
             match all(
                 &self.client,
                 &name,
-                "",
+                Selection::default(),
                 Pass::Write(&destination),
                 self.output,
             )

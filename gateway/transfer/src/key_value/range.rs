@@ -56,11 +56,9 @@ pub async fn run(args: RangeArgs, output: Output) -> Result<(), Failure> {
     let name = args.prefix.as_deref().unwrap_or_default();
     let resolved = default_bucket::prefix(&client, name).await?;
     let listed = list(&client, &resolved, &args, output).await;
-    if default_bucket::found_nothing(&listed) {
-        resolved
-            .hint_for_listing(&client, Port::Http, "range", output)
-            .await;
-    }
+    resolved
+        .hint_for_listing(&client, Port::Http, "range", &listed, output)
+        .await;
     listed.map(drop)
 }
 

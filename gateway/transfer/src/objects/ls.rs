@@ -10,7 +10,7 @@ use minikv_client::default_bucket::{self, Resolved};
 use minikv_client::endpoint::Port;
 use minikv_client::exit::Failure;
 use minikv_client::output::to_the_second;
-use minikv_client::output::{Output, note, print, visible};
+use minikv_client::output::{Output, print, visible};
 use minikv_client::{CliClient, ClientCall};
 
 #[derive(Args, Debug)]
@@ -50,14 +50,8 @@ pub async fn run(args: LsArgs, output: Output) -> Result<(), Failure> {
     let path = args.path.as_deref().unwrap_or_default();
     let name = default_bucket::prefix(&client, path).await?;
     let listed = objects(&client, &name, &args, output).await;
-    if listed == Ok(0) && name.is_bare && !name.key.is_empty() {
-        let (bucket, path) = (&name.bucket, &name.key);
-        note(format!(
-            "nothing in bucket {bucket} begins with `{path}`; to list a bucket, write `minikv ls {path}/`"
-        ));
-    } else if default_bucket::found_nothing(&listed) {
-        name.hint_for_listing(&client, Port::S3, "ls", output).await;
-    }
+    name.hint_for_listing(&client, Port::S3, "ls", &listed, output)
+        .await;
     listed.map(drop)
 }
 
