@@ -7,7 +7,8 @@
 use std::collections::VecDeque;
 
 use futures::future::{FutureExt, LocalBoxFuture, try_join};
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::stream::{self, Stream, StreamExt, TryStreamExt};
+use minikv_base::env::task::yield_now;
 use tokio::sync::mpsc;
 
 use super::cross_check::CheckedListing;
@@ -69,6 +70,17 @@ impl Destination<'_> {
     }
 }
 
+/// Comparing a page awaits nothing. Without these pauses, the request for the next page would be
+/// sent only afterward, and the source would be idle meanwhile.
+fn yielding(page: VecDeque<Key>) -> impl Stream<Item = Result<Key, Failure>> {
+    stream::iter(page).enumerate().then(async |(at, key)| {
+        if at % 16 == 0 {
+            yield_now().await;
+        }
+        Ok(key)
+    })
+}
+
 impl OneBucket<'_> {
     /// Handles many keys at a time. Returns the reasons why the source's listing may be incomplete.
     pub async fn for_each_key(&self, handle: Handler<'_>) -> Result<Vec<Failure>, Failure> {
@@ -85,7 +97,7 @@ impl OneBucket<'_> {
             // The source lists while the keys are handled, until it ends or pauses.
             let (sender, mut pages) = mpsc::channel::<Result<VecDeque<Key>, Failure>>(1);
             let theirs = stream::poll_fn(move |context| pages.poll_recv(context))
-                .map_ok(|page| stream::iter(page.into_iter().map(Ok)))
+                .map_ok(|page| Box::pin(yielding(page)))
                 .try_flatten();
             let start = (theirs, &mut ours, None::<Key>);
             let both = stream::try_unfold(start, |(mut theirs, ours, mut key)| async move {
