@@ -1,15 +1,17 @@
 //! `DeleteReplication`.
 
 use super::{MARKERS, Pair, document, rule};
+use crate::groups::cli;
 
 const DELETES: &str = "<DeleteReplication><Status>Enabled</Status></DeleteReplication>";
+const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+const HOLD: &str = "<LegalHold><Status>ON</Status></LegalHold>";
 
 #[test]
 fn removed_versions_and_markers_are_removed_at_the_site_unless_they_are_locked() {
     let pair = Pair::start();
     let (here, there) = (&pair.here, &pair.there);
-    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
-    there.put("/photos?object-lock", lock);
+    there.put("/photos?object-lock", LOCK);
     here.put(
         "/photos?replication",
         &document(&rule("all", 1, "", &format!("{MARKERS}{DELETES}"), "away")),
@@ -31,10 +33,7 @@ fn removed_versions_and_markers_are_removed_at_the_site_unless_they_are_locked()
     assert_eq!(pair.equal().len(), 3);
     assert_eq!(there.s3("GET", "/photos/a", "").1, "333");
 
-    there.put(
-        "/photos/a?legal-hold",
-        "<LegalHold><Status>ON</Status></LegalHold>",
-    );
+    there.put("/photos/a?legal-hold", HOLD);
     here.delete(&format!("/photos/a?versionId={}", here.ids("a")[0]));
     assert_eq!(pair.skipped(), ["1 removal"]);
     assert_eq!(there.s3("GET", "/photos/a", "").1, "333");
@@ -62,4 +61,28 @@ fn marker_that_hides_a_version_which_only_the_site_has_is_kept() {
     pair.here.delete(&format!("/photos/a?versionId={}", ids[0]));
     pair.settled();
     assert_eq!(pair.there.versions("a").len(), 2);
+}
+
+#[test]
+fn purge_of_a_tenant_deletes_no_replica() {
+    let pair = Pair::start();
+    let (here, there, dir) = (&pair.here, &pair.there, pair.here.home.path());
+    cli(dir, "tenant create cora --own-names");
+    cli(dir, "bucket create photos --tenant cora");
+    let endpoint = format!("http://{}", there.address);
+    here.define("away", &endpoint, there, &["--tenant", "cora"]);
+    cli(dir, "replication add photos --tenant cora --to away");
+    let rules = document(&rule("all", 1, "", &format!("{MARKERS}{DELETES}"), "away"));
+    here.put("/cora%3Aphotos?replication", &rules);
+    here.put("/cora%3Aphotos?object-lock", LOCK);
+    here.put("/cora%3Aphotos/a", "1");
+    // The bucket, and so its rule, outlasts the purge.
+    here.put("/cora%3Aphotos/held", "1");
+    here.put("/cora%3Aphotos/held?legal-hold", HOLD);
+    pair.settled();
+    cli(dir, "tenant suspend cora");
+    here.fails(&["tenant", "delete", "cora", "--purge", "--yes"]);
+    assert_eq!(here.s3("GET", "/cora%3Aphotos/a", "").0, 404);
+    pair.settled();
+    assert_eq!(there.s3("GET", "/photos/a", "").1, "1");
 }

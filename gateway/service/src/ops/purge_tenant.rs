@@ -425,21 +425,25 @@ impl Purge<'_> {
 }
 
 /// The settings that a bucket has while it is emptied, if they differ. They block public access,
-/// because deleting a version can uncover an older one, and have no rules that send events or write
-/// versions. The rest stays, because a policy can deny access, and the bucket may outlast the purge.
+/// because deleting a version can uncover an older one, and have no rules that send events, write
+/// versions or delete replicas. The rest stays, because a policy can deny access, and the bucket may
+/// outlast the purge.
 fn restricted_settings(stored: &[u8]) -> Option<Bytes> {
     if stored.is_empty() {
         return None;
     }
     // Damaged settings are replaced, so that they cannot prevent a purge.
     let old = BucketSettings::decode(stored).unwrap_or_default();
-    let new = BucketSettings {
+    let mut new = BucketSettings {
         public_access_block: Some(PublicAccessBlock::ALL),
         notifications: Vec::new(),
         logging: None,
         lifecycle: None,
         ..old.clone()
     };
+    for rule in new.replication.iter_mut().flat_map(|it| &mut it.rules) {
+        rule.has_deletes = false;
+    }
     (new != old).then(|| new.encode())
 }
 
