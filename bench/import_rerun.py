@@ -49,9 +49,8 @@ def main() -> None:
             ratios.append(compare(m, name.capitalize(), name))
         m.mc("ilm rule add --expire-days 90 old/versioned")
         ratios.append(compare(m, "Versioned, with a lifecycle rule", "versioned"))
-        # Exempt from the limit: MinIO does not reveal whether it lists all tags for such a key.
         m.mc(f"admin accesskey create old --access-key service --secret-key {SECRET}")
-        compare(m, "Plain, with a service account", "plain", "--from-access-key", "service", "--from-secret-key", SECRET)
+        ratios.append(compare(m, "Plain, with a service account", "plain", "--from-access-key", "service", "--from-secret-key", SECRET))
     sys.exit(max(ratios) > 1.3)
 
 

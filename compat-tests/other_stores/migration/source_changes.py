@@ -262,6 +262,18 @@ def rerun_reports_tags_that_the_listing_omits(m: Migration) -> None:
     assert sum("/denied/open" in line for line in bucket.requests) == 1
 
 
+def rerun_with_a_service_account_needs_only_the_listing(m: Migration) -> None:
+    bucket = Bucket(m, "service")
+    bucket.put("untagged")
+    bucket.run()
+    statement = {"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::service*"}
+    (m.home / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    for key, option in [("inherits", ""), ("limited", "--policy policy.json")]:
+        m.mc(f"admin accesskey create old --access-key {key} --secret-key {SECRET} {option}")
+        assert bucket.run("--from-access-key", key, "--from-secret-key", SECRET)["present"] == 1
+        assert not [line for line in bucket.requests if "/service/untagged" in line], key
+
+
 def metadata_name_that_breaks_the_listing_is_copied(m: Migration) -> None:
     bucket = Bucket(m, "names")
     for key, name in enumerate(["a'b", "a&b", "plain", "c'd"]):
@@ -286,6 +298,7 @@ def main() -> None:
             quota_limits_only_bytes,
             rerun_reads_only_what_has_changed,
             rerun_reports_tags_that_the_listing_omits,
+            rerun_with_a_service_account_needs_only_the_listing,
             metadata_name_that_breaks_the_listing_is_copied,
             pending_deletions_do_not_stop_the_import,
             listing_that_ends_at_pending_deletions_is_reported,

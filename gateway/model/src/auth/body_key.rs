@@ -19,7 +19,7 @@ pub enum Derivation {
 }
 
 impl Derivation {
-    pub(super) fn derive(self, secret: &str, salt: &[u8; 32]) -> BodyKey {
+    pub fn derive(self, secret: &str, salt: &[u8; 32]) -> BodyKey {
         let mut key = BodyKey::default();
         match self {
             Derivation::Argon2id => {

@@ -1,10 +1,12 @@
 //! Finds out what the listings of MinIO omit.
 
 use http::Method;
+use minikv_s3::minio_admin::encrypted_body::Sealed;
 use serde_json::Value;
 
 use super::report::Report;
 use super::settings::{Buckets, get};
+use minikv_client::connection::ClientCredentials;
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::output::Output;
 use minikv_client::{CliClient, ClientCall};
@@ -53,25 +55,41 @@ pub(crate) async fn warn_if_seemingly_empty(buckets: &Buckets<'_>, report: &Repo
 
 /// The permissions of the source's access key.
 pub struct MinioAccount {
-    /// Empty if they are unknown.
-    statements: Vec<Value>,
+    /// Each of these must allow a request. Empty if they are unknown.
+    policies: Vec<Value>,
 }
 
 impl MinioAccount {
     /// A failure only makes the import slower, so it is neither retried nor reported.
-    pub async fn read(source: &CliClient, access_key: &str) -> MinioAccount {
+    pub async fn read(source: &CliClient, keys: &ClientCredentials) -> MinioAccount {
+        let (access_key, secret_key) = (keys.access_key.as_str(), keys.secret_key.expose());
         let info = source.send_json(admin_call("accountinfo").once()).await;
-        MinioAccount::new(&info.unwrap_or_default(), access_key)
+        let info: Value = info.unwrap_or_default();
+        let mut service_account = None;
+        if info["AccountName"]
+            .as_str()
+            .is_some_and(|name| name != access_key)
+        {
+            let call = admin_call("info-service-account").query("accessKey", access_key);
+            let response = source.send(call.once()).await.ok();
+            service_account = response.and_then(|(_, body)| decrypted(&body, secret_key));
+        }
+        MinioAccount::new(&info, access_key, service_account.as_ref())
     }
 
-    fn new(info: &Value, access_key: &str) -> MinioAccount {
-        // For a service account or a session, MinIO describes the parent, which may be allowed more.
-        let statements = info["Policy"]["Statement"]
-            .as_array()
-            .filter(|_| info["AccountName"] == access_key);
-        MinioAccount {
-            statements: statements.cloned().unwrap_or_default(),
-        }
+    /// For a service account or a session, `info` describes the parent, which may be allowed more.
+    fn new(info: &Value, access_key: &str, service_account: Option<&Value>) -> MinioAccount {
+        let parent = info["Policy"].clone();
+        let policies = match service_account {
+            None if info["AccountName"] == access_key => vec![parent],
+            None => Vec::new(),
+            Some(account) if account["impliedPolicy"] == true => vec![parent],
+            Some(account) => {
+                let own = account["policy"].as_str().unwrap_or_default();
+                vec![parent, serde_json::from_str(own).unwrap_or_default()]
+            }
+        };
+        MinioAccount { policies }
     }
 
     /// Whether the key is certain to be allowed to read the tags of every object in `bucket`.
@@ -93,16 +111,26 @@ impl MinioAccount {
                 && covers(&statement["Action"], "s3:GetObjectTagging")
                 && covers(&statement["Resource"], &objects)
         };
-        self.statements
-            .iter()
-            .all(|statement| statement["Effect"] == "Allow")
-            && self.statements.iter().any(grants)
+        let allows = |policy: &Value| {
+            policy["Statement"].as_array().is_some_and(|statements| {
+                statements.iter().all(|it| it["Effect"] == "Allow") && statements.iter().any(grants)
+            })
+        };
+        !self.policies.is_empty() && self.policies.iter().all(allows)
     }
+}
+
+fn decrypted(body: &[u8], secret_key: &str) -> Option<Value> {
+    let sealed = Sealed::read(body).ok()?;
+    let key = sealed.derivation.derive(secret_key, sealed.salt);
+    serde_json::from_slice(&sealed.open(&key).ok()?).ok()
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -122,8 +150,31 @@ mod tests {
             let account = MinioAccount::new(
                 &serde_json::from_str(&info.replace(old, new)).unwrap(),
                 "ann",
+                None,
             );
             assert_eq!(account.reads_all_tags("box"), expected, "{new}");
+        }
+    }
+
+    #[test]
+    fn service_account_needs_the_grant_of_its_parent_and_of_its_own_policy() {
+        let allowing = |action: &str| json!({"Statement": [{"Effect": "Allow", "Action": [action], "Resource": ["*"]}]});
+        for (of_parent, own, expected) in [
+            ("s3:*", None, true),
+            ("s3:*", Some("s3:*"), true),
+            ("s3:*", Some("s3:GetObject"), false),
+            ("s3:GetObject", Some("s3:*"), false),
+            ("s3:GetObject", None, false),
+        ] {
+            let info = json!({"AccountName": "ann", "Policy": allowing(of_parent)});
+            let policy = own.map(|action| allowing(action).to_string());
+            let service_account = json!({"impliedPolicy": own.is_none(), "policy": policy});
+            let account = MinioAccount::new(&info, "app", Some(&service_account));
+            assert_eq!(
+                account.reads_all_tags("box"),
+                expected,
+                "{of_parent} {own:?}"
+            );
         }
     }
 }

@@ -164,10 +164,7 @@ pub async fn run(mut args: ImportArgs, output: Output) -> Result<(), Failure> {
         return iam.finish();
     }
     let servers = Servers::find(&args.source, &args.target, &environment)?;
-    let (ours, source_key) = (
-        servers.ours.clone(),
-        servers.source.keys()?.access_key.clone(),
-    );
+    let (ours, source_keys) = (servers.ours.clone(), servers.source.keys()?.clone());
     if args.iam == Some(None) {
         iam::require_private(&servers.source.s3, &args)?;
     }
@@ -196,8 +193,11 @@ pub async fn run(mut args: ImportArgs, output: Output) -> Result<(), Failure> {
         match &archive {
             Some(archive) => iam.identities(archive, None).await?,
             None => {
-                iam.identities(&iam::download_archive(&source).await?, Some(&source_key))
-                    .await?
+                iam.identities(
+                    &iam::download_archive(&source).await?,
+                    Some(&source_keys.access_key),
+                )
+                .await?
             }
         }
         Ok::<_, Failure>(Some(iam))
@@ -206,7 +206,7 @@ pub async fn run(mut args: ImportArgs, output: Output) -> Result<(), Failure> {
     let uploads = OpenUploads::new(here.clone(), output);
     let import = Import {
         source: &source,
-        source_key: &source_key,
+        source_keys: &source_keys,
         address: &address,
         minio: OnceCell::new(),
         admin,

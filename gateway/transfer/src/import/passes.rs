@@ -30,6 +30,7 @@ use super::space;
 use super::survey::{MAX_REMEMBERED, Survey};
 use super::transfer::{VersionCopier, at_source, expect, is_transient};
 use crate::objects::multipart::OpenUploads;
+use minikv_client::connection::ClientCredentials;
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::flag_values;
 use minikv_client::output::Output;
@@ -39,7 +40,7 @@ const PARALLEL_BUCKETS: usize = 8;
 
 pub struct Import<'a> {
     pub source: &'a CliClient,
-    pub source_key: &'a str,
+    pub source_keys: &'a ClientCredentials,
     /// The source's host and port.
     pub address: &'a str,
     /// Set once the source is known to be MinIO.
@@ -250,7 +251,7 @@ impl Import<'_> {
             let account = self.minio.get_or_init(|| {
                 minio::warn_of_hidden_objects(self.output);
                 minio::warn_of_leading_slashes(self.output);
-                MinioAccount::read(self.source, self.source_key)
+                MinioAccount::read(self.source, self.source_keys)
             });
             evidence.source_shows_all_tags = account.await.reads_all_tags(bucket);
         }
