@@ -340,6 +340,7 @@ step move-seeds foreground 15 release
 step_move_seeds() {
   with_clients python -m other_stores.moving.guards "$minikv" sweep_pauses_before_the_disks_fill
   with_clients python -m other_stores.moving.model "$minikv" --first 100 --seeds 5 --disk-mib 512
+  with_clients python -m other_stores.moving.model "$minikv" --first 200 --seeds 2 --cluster
 }
 
 step other-stores foreground 2 release

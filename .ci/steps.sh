@@ -143,7 +143,7 @@ step_applications() {
 step copies foreground 2 release
 step_copies() { with_clients python -m other_stores.model.run "$minikv"; }
 
-step move foreground 2 release
+step move foreground 4 release
 step_move() {
   with_clients python -m other_stores.moving.guards "$minikv"
   with_clients python -m other_stores.moving.model "$minikv"

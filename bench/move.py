@@ -2,12 +2,13 @@
 
   bench/run.sh move target/release/minikv [--versions 10000] [--kib 4]
 
-Half of the versions are in a versioned bucket, two for each key. Requires boto3, and minio and mc in PATH.
+Half of the versions are in a versioned bucket, two for each key. All disks are in $TMPDIR. Requires boto3, and minio and mc in PATH.
 """
 
 import argparse
 import http.client
 import os
+import resource
 import shutil
 import subprocess
 import time
@@ -15,12 +16,30 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
+from pathlib import Path
 from statistics import median
 from urllib.parse import urlsplit
 
 from harness import until
 from other_stores.moving.application import Unavailable, ask
 from other_stores.moving.lab import DELETING, KEY, SECRET, Lab, client, started
+
+# The keys in each folder.
+FOLDER = 500
+
+
+def cpu_seconds(lab: Lab) -> list[float]:
+    """Those of MinIO, minikv, and the commands."""
+    processes = [lab.minio, lab.server.running_process(), *filter(None, [lab.mover])]
+    fields = [Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split() for process in processes]
+    minio, minikv, *mover = ((int(it[11]) + int(it[12])) / os.sysconf("SC_CLK_TCK") for it in fields)
+    return [minio, minikv, sum(mover) + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])]
+
+
+def cost(lab: Lab, run: Callable[[], object]) -> tuple[float, str]:
+    before, took = cpu_seconds(lab), seconds(run)
+    minio, minikv, command = (now - then for then, now in zip(before, cpu_seconds(lab), strict=True))
+    return took, f"{took:.1f} s (CPU: MinIO {minio:.1f} s, minikv {minikv:.1f} s, the command {command:.1f} s)"
 
 
 def seconds(run: Callable[[], object]) -> float:
@@ -30,7 +49,7 @@ def seconds(run: Callable[[], object]) -> float:
 
 
 def fill(lab: Lab, versions: int, size: int) -> None:
-    """With anonymous requests, because boto3 would take most of the time."""
+    """Uploads one folder of each bucket with anonymous requests, and copies its files. MinIO or boto3 would take most of the time."""
     data, threads = os.urandom(size), 8
     for bucket in ["plain", "versioned"]:
         lab.old.create_bucket(Bucket=bucket)
@@ -39,9 +58,9 @@ def fill(lab: Lab, versions: int, size: int) -> None:
 
     def put(first: int) -> None:
         with closing(http.client.HTTPConnection(lab.source)) as link:
-            for number in range(first, versions, threads):
+            for number in range(first, 4 * FOLDER, threads):
                 bucket, index = ("versioned", number // 4) if number % 2 else ("plain", number // 2)
-                link.request("PUT", f"/{bucket}/{index // 500}/{index % 500}", data)
+                link.request("PUT", f"/{bucket}/{index // FOLDER}/{index % FOLDER}", data)
                 response = link.getresponse()
                 assert (response.read(), response.status) == (b"", 200)
 
@@ -49,11 +68,16 @@ def fill(lab: Lab, versions: int, size: int) -> None:
         list(pool.map(put, range(threads)))
     for bucket in ["plain", "versioned"]:
         lab.old.delete_bucket_policy(Bucket=bucket)
+        for first in lab.home.glob(f"d?/{bucket}/0"):
+            for number in range(len(os.listdir(first.parent)), versions // FOLDER // (2 if bucket == "plain" else 4)):
+                subprocess.run(["cp", "-r", first, first.with_name(str(number))], check=True)
+    os.sync()
 
 
 def empty_minikv(lab: Lab) -> None:
     if lab.mover:
         lab.mover.kill()
+        lab.mover = None
     lab.server.kill()
     for folder in lab.home.glob("d?/.minikv"):
         shutil.rmtree(folder)
@@ -93,14 +117,14 @@ def switch(lab: Lab, *flags: str) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=os.path.abspath)
-    parser.add_argument("--versions", type=int, default=10_000)
+    parser.add_argument("--versions", type=int, default=10_000, help=f"a multiple of {4 * FOLDER}")
     parser.add_argument("--kib", type=int, default=4)
     arguments = parser.parse_args()
     with started(arguments.binary) as lab:
         fill(lab, arguments.versions, arguments.kib << 10)
         empty_minikv(lab)
-        plain = seconds(lambda: subprocess.run(lab.import_line("--preserve"), env=lab.server.environment, capture_output=True, check=True))
-        print(f"Plain import: {plain:.1f} s", flush=True)
+        plain, text = cost(lab, lambda: subprocess.run(lab.import_line("--preserve"), env=lab.server.environment, capture_output=True, check=True))
+        print(f"Plain import: {text}", flush=True)
 
         # A quota stops the sweep, so that the bucket is still being moved during the GETs.
         empty_minikv(lab)
@@ -116,8 +140,8 @@ def main() -> None:
             empty_minikv(lab)
             outage = seconds(partial(switch, lab, *flags))
             until("the check has passed", lambda: '"type":"check"' in lab.output(), 3600, 0.02)
-            sweep = seconds(lambda: lab.finished(36_000))
-            print(f"Move {' '.join(flags[:1])}: {outage:.1f} s without service; the sweep takes {sweep:.1f} s, at {plain / sweep:.0%} of the import's rate", flush=True)
+            sweep, text = cost(lab, lambda: lab.finished(36_000))
+            print(f"Move {' '.join(flags[:1])}: {outage:.1f} s without service; the sweep takes {text}, at {plain / sweep:.0%} of the import's rate", flush=True)
 
 
 if __name__ == "__main__":

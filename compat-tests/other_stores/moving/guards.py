@@ -10,9 +10,10 @@ import os
 import shutil
 import subprocess
 import sys
+import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -22,7 +23,7 @@ import requests
 from faults.accidents.disk import execute
 from harness import HOST, free_port, until
 from other_stores.moving.application import MIB, Unavailable, ask
-from other_stores.moving.lab import DELETING, KEY, SECRET, Lab, client, history, started
+from other_stores.moving.lab import DELETING, KEY, SECRET, Lab, client, history, move_pass, started
 
 TESTS: list[Callable[[Lab], None]] = []
 LARGE = os.urandom(9 * MIB)
@@ -50,12 +51,19 @@ def names(s3: Any) -> list[str]:
     return [line["Key"] for line in s3.list_objects_v2(Bucket="box").get("Contents", [])]
 
 
+def add_user(lab: Lab, user: str, statements: Sequence[object]) -> None:
+    (lab.home / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    lab.mc("admin", "user", "add", "old", user, SECRET)
+    lab.mc("admin", "policy", "create", "old", user, "policy.json")
+    lab.mc("admin", "policy", "attach", "old", user, "--user", user)
+
+
 def start_without_sweep(lab: Lab, *arguments: str) -> None:
     """A quota makes the sweep give up, so that keys move only when requests need them."""
     lab.new.create_bucket(Bucket="box")
     lab.server.command("quota", "set", "--bucket", "box", "--bytes", "0")
     lab.start_move(*arguments)
-    until("the sweep has given up", lambda: "still being served" in lab.output(), 60)
+    lab.given_up()
     lab.server.command("quota", "unset", "--bucket", "box")
 
 
@@ -78,8 +86,7 @@ def source_is_kept_until_its_deletion_is_confirmed(lab: Lab) -> None:
     # A client that has found the private port.
     lab.old.put_object(Bucket="box", Key="kept", Body=b"stray")
     lab.start_move(*DELETING)
-    until("the command has given up", lambda: "still being served" in lab.output(), 60)
-    assert not lab.result() and "box/kept: it has versions that minikv did not get" in lab.output()
+    assert "box/kept: it has versions that minikv did not get" in lab.given_up()
     assert (names(lab.old), names(lab.front)) == (["kept"], ["kept", "replaced"])
     assert lab.stop_move() == 1
     done = subprocess.run(lab.import_line("--preserve", "--delete"), env=lab.server.environment, capture_output=True, text=True, check=False)
@@ -114,16 +121,141 @@ def unmoved_keys_are_never_reported_as_absent(lab: Lab) -> None:
 def another_minio_is_not_taken_for_the_source(lab: Lab) -> None:
     fill(lab, "unmoved")
     start_without_sweep(lab)
-    lab.kill_all()
-    for disk in lab.home.glob("d?"):
-        for folder in [".minio.sys", "box"]:
-            (disk / folder).rename(lab.home / f"{disk.name}{folder}")
-    lab.start_minio()
+    lab.swap_minio()
     lab.old.create_bucket(Bucket="box")
-    lab.start_minikv()
-    lab.start_move()
-    assert status(lab.front.get_object, "unmoved") == 503
+    lab.old.put_object(Bucket="box", Key="large", Body=LARGE)
+    for _ in ["while the command runs", "after its restart"]:
+        assert [status(lab.front.get_object, key) for key in ["unmoved", "unmoved", "large"]] == [503] * 3
+        assert [status(lab.front.put_object, "unmoved"), status(lab.front.list_objects_v2), status(lab.front.delete_bucket)] == [503] * 3
+        lab.start_move(*DELETING)
     until("the command says why", lambda: "began with another MinIO" in lab.output(), 30)
+    lab.swap_minio()
+    assert lab.finished()["directories"] and names(lab.new) == ["unmoved"]
+    lab.swap_minio()
+    lab.old.delete_object(Bucket="box", Key="large")
+    lab.start_move(*DELETING)
+    until("the command has ended", lambda: lab.result() or "began with another MinIO" in lab.output(), 30)
+    assert not lab.result() and lab.stop_move() == 1
+
+
+@test
+def bare_404_does_not_prove_that_a_key_is_absent(lab: Lab) -> None:
+    fill(lab, "a")
+    lab.intercept(lambda method, target: (404, b"") if (method, target) == ("HEAD", "/box/a") else None)
+    start_without_sweep(lab)
+    assert [status(lab.front.get_object, key) for key in ["a", "absent"]] == [200, 404]
+
+
+@test
+def sweep_ends_if_minio_ignores_deletions(lab: Lab) -> None:
+    fill(lab, "a")
+    lab.intercept(lambda method, _: (200, b"<DeleteResult/>") if method == "POST" else None)
+    lab.start_move(*DELETING)
+    result = lab.finished(30)
+    assert (result["remaining"], result["directories"]) == (["box/a: moved, but MinIO still lists it after deleting it"], []), result
+
+
+@test
+def listing_waits_until_minio_is_silent(lab: Lab) -> None:
+    fill(lab, "a")
+    lab.server.environment["MINIKV_OUTBOUND_TIMEOUT_SECONDS"] = "5"
+    proxy = lab.intercept()
+    start_without_sweep(lab)
+    proxy.listing_seconds = 27
+    assert names(lab.front) == ["a"]
+    lab.minio.freeze()
+    url = lab.front.generate_presigned_url("list_objects_v2", {"Bucket": "box"})
+    assert requests.get(url, timeout=50).status_code == 503
+
+
+@test
+def only_the_copies_of_the_move_are_discarded(lab: Lab) -> None:
+    fill(lab, "early")
+    lab.old.put_bucket_versioning(Bucket="box", VersioningConfiguration={"Status": "Enabled"})
+    newest = [lab.old.put_object(Bucket="box", Key="half", Body=body)["VersionId"] for body in [b"old", b"new"]][-1]
+    lab.new.create_bucket(Bucket="box")
+
+    def rule(_: str, target: str) -> tuple[int, bytes] | None:
+        # By this request, the command has found minikv's bucket empty.
+        if "?uploads" in target:
+            lab.new.put_object(Bucket="box", Key="early", Body=b"of a client")
+        return (403, b"") if newest in target else None
+
+    lab.intercept(rule)
+    lab.start_move()
+    assert "box/early: not moved: the copy differs: minikv has a version that the move did not write" in lab.given_up()
+    url = lab.new.generate_presigned_url("get_object", {"Bucket": "box", "Key": "early"})
+    assert requests.get(url, headers=move_pass(), timeout=30).content == b"of a client"
+    lab.start_move("--exclude", "box/early", "--exclude", "box/half")
+    assert lab.finished()["remaining"]
+    assert names(lab.new) == ["early"], "the old version of an excluded key has become current"
+
+
+@test
+def finished_move_leaves_no_records_of_keys(lab: Lab) -> None:
+    keys = [f"key-{number}" for number in range(40)]
+    fill(lab, *keys, "left")
+    for flags, remaining in [(["--exclude=box/left"], [*sorted(keys), "left"]), (["--exclude=box/left", *DELETING], ["left"])]:
+        lab.start_move(*flags)
+        assert lab.finished()["remaining"] == ["box/left: excluded"]
+        assert sorted(lab.list_records().json()) == ["buckets/box", "run"]
+        assert names(lab.old) == remaining
+        lab.front.delete_object(Bucket="box", Key=keys.pop())
+        assert names(lab.front) == sorted(keys)
+
+
+@test
+def status_shows_an_unfinished_move(lab: Lab) -> None:
+    def shows(state: str | None) -> None:
+        until(f"the move is {state}", lambda: lab.server.command("status")["summary"].get("move", {}).get("state") == state, 30)
+
+    fill(lab, "a")
+    shows(None)
+    start_without_sweep(lab)
+    shows("stalled")
+    assert "the move from MinIO has stalled" in lab.server.run("status").stdout
+    may_read = threading.Event()
+    lab.intercept(lambda _, target: None if not target.startswith("/box/a") or may_read.wait(60) else (503, b""))
+    lab.start_move()
+    until("it shows the progress", lambda: "move      running; 0 of 1 versions moved" in lab.server.run("status").stdout, 30)
+    may_read.set()
+    lab.finished()
+    shows(None)
+
+
+@test
+def token_expires_and_the_stages_are_audited(lab: Lab) -> None:
+    fill(lab, "a")
+    lab.start_move()
+    lab.finished()
+    assert [lab.list_records(age).status_code for age in [0, 1000]] == [200, 403]
+    url = lab.new.generate_presigned_url("put_object", {"Bucket": "box", "Key": "a"})
+    assert requests.put(url, b"0", headers=move_pass(1000, client=[f"{HOST}:1", False], is_probe=True), timeout=30).status_code == 403
+
+    def is_audited(*filters: str) -> bool:
+        return '"eventName"' in lab.server.run("audit", "search", "--json", *filters).stdout
+
+    until("the trail has the stages", lambda: is_audited("--action", "UpdateMove", "--bucket", "box", "--user", KEY), 30)
+    until("the trail has the expired token", lambda: is_audited("--outcome", "refused", "--key", "move"), 30)
+
+
+@test
+def tags_are_requested_only_for_versions_that_have_them(lab: Lab) -> None:
+    fill(lab, "plain", "tagged")
+    tags = [{"Key": "t", "Value": "red"}]
+    lab.old.put_object_tagging(Bucket="box", Key="tagged", Tagging={"TagSet": tags})
+    # MinIO's listing omits the tags for this user.
+    statements = [{"Effect": "Allow", "Action": ["admin:*"]}] + [
+        {"Effect": effect, "Action": [action], "Resource": ["arn:aws:s3:::*"]} for effect, action in [("Allow", "s3:*"), ("Deny", "s3:GetObjectTagging")]
+    ]
+    add_user(lab, "ann", statements)
+    proxy = lab.intercept()
+    lab.start_move(*DELETING, "--from-access-key", "ann", "--from-secret-key", SECRET)
+    assert "box/tagged: not moved" in lab.given_up()
+    lab.start_move(*DELETING)
+    lab.finished()
+    assert lab.new.get_object_tagging(Bucket="box", Key="tagged")["TagSet"] == tags
+    assert not [target for target in proxy.targets if target.startswith("/box/plain") and "tagging" in target]
 
 
 @test
@@ -138,10 +270,7 @@ def policies_see_the_client_and_are_checked_first(lab: Lab) -> None:
         "cyd": [read | {"Resource": ["arn:aws:s3:::box/*"], "Condition": {"IpAddress": {"aws:SourceIp": "127.0.0.9/32"}}}],
     }
     for user, statements in policies.items():
-        (lab.home / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
-        lab.mc("admin", "user", "add", "old", user, SECRET)
-        lab.mc("admin", "policy", "create", "old", user, "policy.json")
-        lab.mc("admin", "policy", "attach", "old", user, "--user", user)
+        add_user(lab, user, statements)
     cert, key_file = str(lab.home / "cert.pem"), str(lab.home / "key.pem")
     subject = ["-subj", "/CN=front", "-addext", f"subjectAltName=IP:{HOST}"]
     execute("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", *subject, "-keyout", key_file, "-out", cert)
@@ -211,6 +340,8 @@ def obstacles_are_named_before_anything_changes(lab: Lab) -> None:
     assert done.returncode == 5 and "box/open" in done.stderr, done
     flags = [*DELETING, "--exclude-uploads", "--exclude", "box/left/"]
     assert lab.run(*flags, "--exclude", "typo/left/").returncode == 2
+    done = lab.run(*flags, "--allow-expiry", "--dry-run")
+    assert done.returncode == 2 and "--allow-expiry" in done.stderr, done
     lab.new.create_bucket(Bucket="box")
     lab.new.put_object(Bucket="box", Key="a", Body=b"from an earlier import")
     done = lab.run(*flags)

@@ -1,20 +1,25 @@
 """MinIO and minikv on the same four disks, and the command that moves the objects between them."""
 
+import base64
+import hmac
 import json
 import os
 import shutil
 import subprocess
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 import boto3  # type: ignore[import-untyped]
+import requests
 from botocore.config import Config  # type: ignore[import-untyped]
 
 from faults.accidents.disk import Disk
 from harness import HOST, Process, Server, free_port, start_minio, until
+from other_stores.moving.proxy import Proxy, Rule
 
 KEY, SECRET = "root-user", "root-password-4711"
 DELETING = ["--delete-source", "--yes"]
@@ -33,11 +38,23 @@ def history(s3: Any, bucket: str) -> list[tuple[str, str, Any, str | None]]:
     return sorted((line["Key"], line["VersionId"], line["LastModified"], line.get("ETag")) for line in lines)
 
 
+def move_pass(age_seconds: int = 0, **fields: Any) -> dict[str, str]:
+    """The header with which the command would have sent a request that long ago."""
+
+    def mac(key: bytes, *parts: bytes) -> bytes:
+        return hmac.digest(key, b"".join(len(part).to_bytes(8, "little") + part for part in parts), "sha256")
+
+    issued = int((time.time() - age_seconds) * 1000).to_bytes(8, "little")
+    tag = mac(mac(SECRET.encode(), b"minikv continuation tokens"), b"move", bytes(8), b"", b"", issued)
+    token = base64.urlsafe_b64encode(b"\1" + tag[:16] + issued).decode().rstrip("=")
+    return {"x-minikv-move": json.dumps({"token": token, "moved": [], "is_probe": False, "omits_entries": False} | fields)}
+
+
 class Lab:
     """MinIO is already on its private port, and applications use `address`."""
 
-    def __init__(self, stack: ExitStack, binary: str, home: Path, disk_mib: int) -> None:
-        self.binary, self.home = binary, home
+    def __init__(self, stack: ExitStack, binary: str, home: Path, disk_mib: int, nodes: int) -> None:
+        self.binary, self.home, self.stack = binary, home, stack
         self.disks = [Disk(home / f"d{number}.img", home / f"d{number}", disk_mib, "ext4") for number in range(1, 5) if disk_mib]
         for disk in self.disks:
             disk.mount()
@@ -50,6 +67,9 @@ class Lab:
         self.environment |= {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET}
         self.source, self.address = f"{HOST}:{free_port()}", f"{HOST}:{free_port()}"
         self.server = Server(binary, home, "minikv", {name: value for name, value in self.environment.items() if not name.startswith("MINIO")})
+        self.nodes = [Server(binary, home, f"node-{number}", self.server.environment) for number in range(nodes)]
+        self.arguments = {self.server: [f"{home}/d{{1...4}}/.minikv"]}
+        self.from_address = self.source
         self.mover: Process | None = None
         self.start_minio()
         stack.callback(self.kill_all)
@@ -59,7 +79,45 @@ class Lab:
         self.minio = start_minio(self.home / "d{1...4}", self.source, self.environment)
 
     def start_minikv(self) -> None:
-        self.server.start(f"{self.home}/d{{1...4}}/.minikv")
+        """Starts the servers that are not running. With `nodes`, `server` is their gateway."""
+        if self.nodes and not self.nodes[0].process:
+            self.form_cluster()
+        for server in [*self.nodes, self.server]:
+            if not server.is_running():
+                server.launch(*self.arguments[server])
+        for server in [*self.nodes, self.server]:
+            server.wait_until_ready()
+
+    def form_cluster(self) -> None:
+        first = self.nodes[0]
+        for node in self.nodes:
+            self.arguments[node] = [f"{self.home}/d{{1...4}}/.{node.name}", "--advertise-addr", node.rpc, "--zone", node.name]
+            joining = [] if node is first else [f"--join={first.command('cluster', 'token')['token']}@{first.rpc}"]
+            node.start(*self.arguments[node], *joining)
+        until("each group has three members", lambda: all(it["settled"] and len(it["members"]) == 3 for it in first.command("cluster", "status")["groups"]))
+        token = first.command("cluster", "token", "--role", "gateway")["token"]
+        self.arguments[self.server] = ["--role", "gateway", f"--join={token}@{','.join(node.rpc for node in self.nodes)}"]
+
+    def intercept(self, rule: Rule = lambda *_: None) -> Proxy:
+        """Later moves reach MinIO through a proxy."""
+        proxy = self.stack.enter_context(Proxy(self.source, rule))
+        self.stack.callback(proxy.shutdown)
+        self.from_address = proxy.address
+        return proxy
+
+    def swap_minio(self) -> None:
+        """Restarts MinIO on empty disks, or again on its own."""
+        self.minio.kill()
+        for path in [disk / folder for disk in self.home.glob("d?") for folder in [".minio.sys", "box"]]:
+            aside = self.home / f"{path.parent.name}-{path.name}"
+            for old, new in [(path, self.home / "swap"), (aside, path), (self.home / "swap", aside)]:
+                if old.exists():
+                    old.rename(new)
+        self.start_minio()
+
+    def list_records(self, age_seconds: int = 0) -> requests.Response:
+        call = {"put": [], "delete": [], "get": [], "list": ["", ""]}
+        return requests.post(f"http://{self.server.s3}/_minikv/move", headers=move_pass(age_seconds), json=call, timeout=30)
 
     def empty_trash(self) -> None:
         """MinIO does this itself, but first five minutes after each start, whatever its interval is."""
@@ -67,12 +125,12 @@ class Lab:
             shutil.rmtree(entry, ignore_errors=True)
 
     def kill_all(self) -> None:
-        for process in [self.mover, self.server, self.minio]:
+        for process in [self.mover, self.server, *self.nodes, self.minio]:
             if process:
                 process.kill()
 
     def import_line(self, *arguments: str) -> list[str]:
-        servers = ["--from", f"http://{self.source}", "--endpoint", f"http://{self.server.s3}", "--http-endpoint", f"http://{self.server.http}"]
+        servers = ["--from", f"http://{self.from_address}", "--endpoint", f"http://{self.server.s3}", "--http-endpoint", f"http://{self.server.http}"]
         return [self.binary, "import", *servers, *arguments]
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -110,6 +168,11 @@ class Lab:
         assert result, self.output()
         return result
 
+    def given_up(self) -> str:
+        until("the command has ended its work", lambda: self.result() or "still being served" in self.output(), 60)
+        assert not self.result(), self.output()
+        return self.output()
+
     def stop_move(self) -> int:
         assert self.mover
         self.mover.terminate()
@@ -122,7 +185,7 @@ class Lab:
 
 
 @contextmanager
-def started(binary: str, disk_mib: int = 0) -> Iterator[Lab]:
+def started(binary: str, disk_mib: int = 0, nodes: int = 0) -> Iterator[Lab]:
     """With `disk_mib`, the disks are loop devices, which needs root."""
     with tempfile.TemporaryDirectory() as home, ExitStack() as stack:
-        yield Lab(stack, binary, Path(home), disk_mib)
+        yield Lab(stack, binary, Path(home), disk_mib, nodes)

@@ -1,8 +1,9 @@
 """Moves four buckets while their applications use them, and kills the three processes at random. No answer may be wrong.
 
-  PYTHONPATH=compat-tests python -m other_stores.moving.model MINIKV [--seeds N] [--first N] [--disk-mib N]
+  PYTHONPATH=compat-tests python -m other_stores.moving.model MINIKV [--seeds N] [--first N] [--disk-mib N | --cluster]
 
 With --disk-mib, the four disks are loop devices that MinIO fills to 75%, and they also lose power. That needs root.
+With --cluster, minikv is three nodes with drives, and the command reaches them through a gateway.
 Requires boto3, and minio in PATH. A seed repeats its choices, but not their timing.
 """
 
@@ -42,7 +43,7 @@ def fill_disks(lab: Lab, applications: list[Application], random: Random) -> Non
 
 
 def disturb(lab: Lab, random: Random, flags: list[str]) -> str:
-    what = random.choice(["the command", "the command", "minikv", "MinIO"] + ["the power"] * bool(lab.disks))
+    what = random.choice(["the command", "the command", "minikv", "MinIO"] + ["the power"] * bool(lab.disks) + ["a node"] * 2 * bool(lab.nodes))
     if what == "the power":
         # In a real power cut, no process sees its disk fail.
         for process in [lab.mover, lab.server.process, lab.minio]:
@@ -57,8 +58,8 @@ def disturb(lab: Lab, random: Random, flags: list[str]) -> str:
         lab.minio.kill()
         time.sleep(random.random())
         lab.start_minio()
-    if what in ["minikv", "the power"]:
-        lab.server.kill()
+    if what in ["minikv", "a node", "the power"]:
+        (random.choice(lab.nodes) if what == "a node" else lab.server).kill()
         lab.start_minikv()
     if what in ["the command", "the power"]:
         lab.start_move(*flags)
@@ -135,10 +136,12 @@ def main() -> None:
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--seeds", type=int, default=1)
     parser.add_argument("--first", type=int, default=1)
-    parser.add_argument("--disk-mib", type=int, default=0)
+    layout = parser.add_mutually_exclusive_group()
+    layout.add_argument("--disk-mib", type=int, default=0)
+    layout.add_argument("--cluster", action="store_true")
     arguments = parser.parse_args()
     for seed in range(arguments.first, arguments.first + arguments.seeds):
-        with started(arguments.binary, arguments.disk_mib) as lab:
+        with started(arguments.binary, arguments.disk_mib, 3 * arguments.cluster) as lab:
             try:
                 print(f"ok  seed {seed}: {run(lab, seed)}", flush=True)
             except BaseException:

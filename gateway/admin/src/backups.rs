@@ -77,9 +77,9 @@ pub async fn begin(State(state): State<HttpState>) -> Response {
         let why = "this server is a trial, and a store that came from its backup or standby would send its test writes to the real replicas and event targets; use the real store, or save objects with `minikv export`";
         return refusal(StatusCode::CONFLICT, "Trial", why);
     }
-    match minikv_service::ops::move_ledger::moving_bucket(&state.probes.node().kv()).await {
-        Ok(None) => {}
-        Ok(Some(_)) => {
+    match minikv_service::ops::move_ledger::is_moving(&state.probes.node().kv()).await {
+        Ok(false) => {}
+        Ok(true) => {
             let why = "a bucket is being moved to this store, so a copy would be incomplete; try again when `minikv import --move` has finished";
             return refusal(StatusCode::CONFLICT, "NotMoved", why);
         }

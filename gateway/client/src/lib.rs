@@ -72,6 +72,8 @@ use self::exit::{Exit, Failure, chain};
 /// The code of the failure when a response exceeds the limit of `CliClient::download`.
 pub const TOO_LARGE: &str = "ResponseTooLarge";
 
+pub type ComputedHeader = Box<dyn Fn() -> String + Send + Sync>;
+
 pub struct CliClient {
     side: Side,
     endpoint: Endpoint,
@@ -81,8 +83,8 @@ pub struct CliClient {
     /// Whether a doubtful endpoint has passed its check.
     is_confirmed: AtomicBool,
     is_confirmed_for_writes: AtomicBool,
-    /// Sent with every request.
-    header: Option<(&'static str, String)>,
+    /// Computed for every request.
+    header: Option<(&'static str, ComputedHeader)>,
 }
 
 impl CliClient {
@@ -165,16 +167,21 @@ impl CliClient {
         Ok(self)
     }
 
-    pub fn with_header(self, name: &'static str, value: String) -> CliClient {
+    pub fn with_header(self, name: &'static str, value: ComputedHeader) -> CliClient {
         let header = Some((name, value));
         CliClient { header, ..self }
     }
 
     fn request(&self, call: ClientCall) -> Result<StoreRequest, Failure> {
         match &self.header {
-            Some((name, value)) => call.header(name, value).request(),
+            Some((name, value)) => call.header(name, value()).request(),
             None => call.request(),
         }
+    }
+
+    /// See `RemoteStore::opened_connections`.
+    pub fn opened_connections(&self) -> u64 {
+        self.store.opened_connections()
     }
 
     /// Separate connections to the same server, for requests that are sent as they are.

@@ -327,20 +327,17 @@ impl Handler for S3Port {
             let pass = ops::move_ledger::pass_of(&self.ops, request.headers());
             match pass
                 .as_ref()
-                .and_then(|pass| move_requests::unwrap(&mut request, pass))
+                .map(|pass| move_requests::unwrap(&mut request, pass))
             {
-                Some(client) => peer = client,
-                None if request.uri().path() == moving::LEDGER_PATH => {
-                    let answer = move_requests::ledger(
-                        &self.ops,
-                        pass,
-                        self.is_durable,
-                        request.into_body(),
-                    );
+                Some(Some(client)) => peer = client,
+                Some(None) if request.uri().path() != moving::LEDGER_PATH => {}
+                _ => {
+                    forwarded::annotate(&mut request, peer.ip(), &self.proxies, self.secured);
+                    let answer =
+                        move_requests::ledger(&self.auditor, pass, self.is_durable, request);
                     let answer = Box::pin(answer).await;
                     return answer.map(|body| GuardedBody::new(Either::Right(body), None));
                 }
-                None => {}
             }
         }
         let path = request.uri().path();

@@ -10,8 +10,10 @@ use futures::future::{BoxFuture, Either, Shared};
 use futures::{FutureExt, join};
 use minikv_base::env::task::race;
 use minikv_cluster::kv::{KvError, Usage};
+use minikv_model::object::moving::MoveReport;
 use minikv_node::drives::{ErasureOverview, Freshness, SpaceProjection};
 use minikv_proto::control::Condition;
+use minikv_service::ops::move_ledger;
 use minikv_service::ops::replication::first_links;
 use minikv_service::outbound::dropped::DroppedEvents;
 use minikv_service::outbound::progress::DeliveryStatus;
@@ -52,6 +54,8 @@ pub(super) struct StoreFacts {
     pub targets: Vec<(String, DeliveryStatus, Option<DroppedEvents>)>,
     /// The site, status and number of rejected versions of each replication link.
     pub links: Vec<(String, DeliveryStatus, bool)>,
+    /// With its time.
+    pub move_report: Option<(MoveReport, u64)>,
     /// What could not be read, and why.
     pub unread: Vec<String>,
 }
@@ -106,7 +110,17 @@ impl StoreFacts {
                 let read = has_drives.then(|| node.drives().overview_with(freshness))?;
                 reader.read("the drives", read).await
             };
-            let (overview, conditions, mut erasure, usage, backup, standbys, targets, links) = join!(
+            let (
+                overview,
+                conditions,
+                mut erasure,
+                usage,
+                backup,
+                standbys,
+                targets,
+                links,
+                move_report,
+            ) = join!(
                 overview,
                 node.conditions(),
                 erasure,
@@ -118,6 +132,7 @@ impl StoreFacts {
                     deliveries(state.operations.outbound()).boxed()
                 ),
                 reader.read("replication", first_links(&state.operations).boxed()),
+                reader.read("the move", move_ledger::report(node.kv())),
             );
             let overview = overview?;
             if let Some(erasure) = &mut erasure {
@@ -143,6 +158,7 @@ impl StoreFacts {
                 standbys,
                 targets: targets.unwrap_or_default(),
                 links: links.unwrap_or_default(),
+                move_report: move_report.flatten(),
                 unread: reader.unread.into_inner(),
             })
         })

@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::slow::SlowParts;
-use super::{SpaceSummary, StoreFacts, certificates};
+use super::{MoveState, MoveSummary, SpaceSummary, StoreFacts, certificates};
 use crate::cluster::clock_error;
 use crate::cluster_status::NodeLine;
 use crate::drives::Severity::{self, Error, Warning};
@@ -54,7 +54,7 @@ pub struct HealthSummary {
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StoreProblem {
-    /// `cluster`, `drives`, `space`, `certificates`, `events`, `replication`, `backup` or `standby`.
+    /// `cluster`, `drives`, `space`, `certificates`, `events`, `replication`, `backup`, `standby` or `move`.
     pub topic: String,
     #[serde(flatten)]
     pub finding: DriveFinding,
@@ -92,6 +92,7 @@ impl HealthSummary {
         list.deliveries();
         list.backup();
         list.standbys();
+        list.moving();
         list.certificates();
         let mut problems = list.problems;
         problems.extend(of_drives.into_iter().map(|finding| StoreProblem {
@@ -512,6 +513,23 @@ impl ProblemList<'_> {
                 );
             }
         }
+    }
+
+    fn moving(&mut self) {
+        let (severity, what, fix) = match MoveSummary::new(self.facts).map(|it| it.state) {
+            Some(MoveState::Stalled) => (
+                Warning,
+                "the move from MinIO has stalled",
+                "the output of `minikv import --move` shows why",
+            ),
+            Some(MoveState::Stopped) => (
+                Error,
+                "the move from MinIO has stopped, so its unmoved keys are unavailable",
+                "run the same `minikv import --move` again",
+            ),
+            Some(MoveState::Running) | None => return,
+        };
+        self.add("move", severity, what.to_owned(), fix);
     }
 
     fn backup(&mut self) {

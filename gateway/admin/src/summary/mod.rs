@@ -13,6 +13,7 @@ pub mod certificates;
 mod facts;
 mod health;
 mod holds;
+mod moving;
 mod recent;
 mod slow;
 mod space;
@@ -31,6 +32,7 @@ use self::certificates::FirstExpiry;
 use self::facts::StoreFacts;
 pub use self::health::{HealthState, HealthSummary, StoreProblem};
 pub use self::holds::HoldSummary;
+pub use self::moving::{MoveState, MoveSummary};
 pub(super) use self::recent::RecentSummary;
 pub use self::space::SpaceSummary;
 pub use self::tolerance::ToleranceSummary;
@@ -55,6 +57,9 @@ pub struct StoreSummary {
     /// Absent unless fragments on drives are being rebuilt or drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<RebuildSummary>,
+    /// Absent unless buckets are being moved from MinIO.
+    #[serde(default, rename = "move", skip_serializing_if = "Option::is_none")]
+    pub moving: Option<MoveSummary>,
     /// Only for the metrics.
     #[serde(skip)]
     pub(crate) first_expiry: FirstExpiry,
@@ -77,6 +82,7 @@ impl StoreSummary {
             standbys: facts.standbys.clone(),
             holds: holds::all(&facts.conditions),
             rebuild: rebuild.map(RebuildSummary::from),
+            moving: MoveSummary::new(facts),
             first_expiry: FirstExpiry::new(&facts.conditions, facts.now_ms / 1000),
             backup: BackupSummary {
                 text: facts

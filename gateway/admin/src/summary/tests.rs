@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use minikv_model::object::dates::rfc3339;
+use minikv_model::object::moving::MoveReport;
 use minikv_node::drives::{ErasureOverview, RebuildEstimate};
 use minikv_proto::control::{BackupHold, Condition, DriveLatency};
 use minikv_service::outbound::dropped::DroppedEvents;
@@ -47,6 +48,7 @@ fn store(spaces: &[u64], groups: &[&[u64]]) -> StoreFacts {
         standbys: Some(Vec::new()),
         targets: Vec::new(),
         links: Vec::new(),
+        move_report: None,
         unread: Vec::new(),
     }
 }
@@ -62,6 +64,27 @@ fn free(facts: &StoreFacts) -> Option<u64> {
 fn problems(facts: &StoreFacts) -> Vec<String> {
     let problems = StoreSummary::new(facts).health.problems.into_iter();
     problems.map(|problem| problem.finding.what).collect()
+}
+
+#[test]
+fn move_is_a_problem_only_if_it_has_stalled_or_stopped() {
+    for (is_stalled, age_ms, text, state) in [
+        (false, 5_000, "running; half", HealthState::Healthy),
+        (true, 5_000, "stalled; half", HealthState::Warning),
+        (false, 60_000, "stopped 60s ago; half", HealthState::Degraded),
+    ] {
+        let mut facts = three_nodes();
+        let report = MoveReport {
+            text: "half".to_owned(),
+            is_stalled,
+        };
+        (facts.now_ms, facts.move_report) = (age_ms, Some((report, 0)));
+        let summary = StoreSummary::new(&facts);
+        assert_eq!(
+            (summary.moving.unwrap().text.as_str(), summary.health.state),
+            (text, state)
+        );
+    }
 }
 
 #[test]

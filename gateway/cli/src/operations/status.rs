@@ -93,6 +93,7 @@ fn summary_text(summary: &StoreSummary) -> String {
     let lines = answers
         .into_iter()
         .chain(summary.rebuild.iter().map(|one| ("rebuild", &one.text)))
+        .chain(summary.moving.iter().map(|one| ("move", &one.text)))
         .chain(standbys)
         .chain(summary.holds.iter().map(|one| ("hold", &one.text)))
         .map(|(name, text)| format!("{name:9} {}\n", visible(text)));

@@ -336,6 +336,27 @@ mod tests {
         ObjectSettings::decode(bytes).unwrap()
     }
 
+    #[test]
+    fn move_phases_of_cluster_version_20_are_read_and_written_unchanged() {
+        let phases = [MovePhase::Moving, MovePhase::Moved];
+        let rows = Vec::from_iter(include_str!("golden/move_phases.hex").lines());
+        assert_eq!(rows.len(), phases.len());
+        for (move_phase, row) in phases.into_iter().zip(rows) {
+            let settings = BucketSettings {
+                move_phase,
+                ..BucketSettings::default()
+            };
+            let bytes = settings.encode();
+            assert_eq!(hex(&bytes), row);
+            assert_eq!(BucketSettings::decode(&bytes).unwrap(), settings);
+            assert_eq!(
+                AccessSettings::decode(&bytes).unwrap().move_phase,
+                move_phase
+            );
+            assert_eq!(objects(&bytes).is_moving(), move_phase == MovePhase::Moving);
+        }
+    }
+
     /// The format must never change.
     #[test]
     fn settings_encoding_is_stable() {

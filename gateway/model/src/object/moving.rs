@@ -5,7 +5,7 @@
 //!                │ <───── 421 and MoveNeed ───── rejects it if its key has not been moved
 //!                └ moves the key, and sends the request again
 //! ```
-//! Always true: the server ignores a pass unless it has the token, which only the root secret yields.
+//! Always true: a pass counts only with a token, which only the root secret yields, and which expires.
 //!
 //! Elsewhere: the reasons (`docs/internals/decisions/move.md`).
 
@@ -17,7 +17,6 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use subtle::ConstantTimeEq;
 
 use super::etag::hex;
 use super::token::{ListingScope, TokenKey};
@@ -28,6 +27,14 @@ pub const HEADER: &str = "x-minikv-move";
 pub const LEDGER_PATH: &str = "/_minikv/move";
 /// A longer key is shortened in the ledger, so that it fits behind the name of its bucket.
 const MAX_LEDGER_KEY: usize = 800;
+/// Each request has its own token. This allows for the same clock skew as its signature.
+const TOKEN_LIFETIME_MS: u64 = 15 * 60_000;
+const TOKEN_SCOPE: ListingScope<'static> = ListingScope {
+    purpose: "move",
+    bucket: 0,
+    prefix: "",
+    delimiter: "",
+};
 
 /// A bucket's part in a move, as its settings store it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -66,20 +73,21 @@ pub struct MovePass {
 }
 
 impl MovePass {
-    pub fn token(key: &TokenKey) -> String {
-        let scope = ListingScope {
-            purpose: "move",
-            bucket: 0,
-            prefix: "",
-            delimiter: "",
-        };
-        key.seal(scope, b"")
+    pub fn token(key: &TokenKey, now_ms: u64) -> String {
+        key.seal(TOKEN_SCOPE, &now_ms.to_le_bytes())
     }
 
-    /// `None` unless the headers have a pass with this token.
-    pub fn verified(headers: &HeaderMap, token: &str) -> Option<MovePass> {
+    /// `None` unless the headers have a pass with a token of this key. Also returns the token's time.
+    pub fn genuine(headers: &HeaderMap, key: &TokenKey) -> Option<(MovePass, u64)> {
         let pass: MovePass = serde_json::from_slice(headers.get(HEADER)?.as_bytes()).ok()?;
-        bool::from(pass.token.as_bytes().ct_eq(token.as_bytes())).then_some(pass)
+        let issued = key.open(TOKEN_SCOPE, &pass.token)?.try_into().ok()?;
+        Some((pass, u64::from_le_bytes(issued)))
+    }
+
+    /// Like `genuine`, for a request that arrives now.
+    pub fn current(headers: &HeaderMap, key: &TokenKey, now_ms: u64) -> Option<MovePass> {
+        let (pass, issued_ms) = MovePass::genuine(headers, key)?;
+        (issued_ms.abs_diff(now_ms) <= TOKEN_LIFETIME_MS).then_some(pass)
     }
 
     pub fn header(&self) -> String {
@@ -121,14 +129,15 @@ pub struct ReadRights {
     pub is_signed: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum ListingKind {
     Objects,
     ObjectsV2,
+    #[default]
     Versions,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MergedListing {
     pub kind: ListingKind,
     pub bucket_id: u64,
@@ -152,7 +161,7 @@ impl MoveNeed {
 }
 
 /// Reads and changes the records of a move. The fields take effect in their order.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct LedgerCall {
     pub set_phase: Option<(String, MovePhase)>,
     pub put: Vec<(String, String)>,
@@ -169,6 +178,17 @@ pub type LedgerRecords = BTreeMap<String, String>;
 pub const BUCKET_RECORDS: &str = "buckets/";
 /// Begins the name of each record that a key has been moved.
 pub const KEY_RECORDS: &str = "keys/";
+/// Identifies the command that started last.
+pub const RUN_RECORD: &str = "run";
+/// Holds a `MoveReport` until the move is finished.
+pub const REPORT_RECORD: &str = "report";
+
+/// What the command reports every few seconds. It names no bucket or key.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct MoveReport {
+    pub text: String,
+    pub is_stalled: bool,
+}
 
 pub fn record_name(kind: &str, bucket: &str, key: &str) -> String {
     if key.len() <= MAX_LEDGER_KEY {
@@ -184,16 +204,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pass_counts_only_with_the_token_of_the_root_secret() {
-        let [ours, other] = [b"one", b"two"].map(|it| MovePass::token(&TokenKey::derive(it)));
+    fn pass_counts_only_with_a_recent_token_of_the_root_secret() {
+        let [ours, other] = [b"one", b"two"].map(|it| TokenKey::derive(it));
+        let minutes = |count: u64| count * 60_000;
         let pass = MovePass {
-            token: ours.clone(),
+            token: MovePass::token(&ours, minutes(100)),
             ..MovePass::default()
         };
         let mut headers = HeaderMap::new();
         headers.insert(HEADER, pass.header().parse().unwrap());
-        assert!(MovePass::verified(&headers, &ours).is_some());
-        assert!(MovePass::verified(&headers, &other).is_none());
+        let counts = |key, minute| MovePass::current(&headers, key, minutes(minute)).is_some();
+        assert_eq!(
+            [84, 86, 114, 116].map(|at| counts(&ours, at)),
+            [false, true, true, false]
+        );
+        assert!(!counts(&other, 100));
     }
 
     #[test]

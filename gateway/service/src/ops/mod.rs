@@ -253,11 +253,7 @@ impl OpContext {
             inner: Erased::new(Inner {
                 federation: Federation::new(store.kv().clone(), identities.clone()),
                 metering: Arc::new(Metering::new(store.clone())),
-                vault: GuardedStore::new(
-                    store,
-                    identities.clone(),
-                    minikv_model::object::moving::MovePass::token(&tokens),
-                ),
+                vault: GuardedStore::new(store, identities.clone(), tokens.clone()),
                 keys,
                 tokens,
                 ring,

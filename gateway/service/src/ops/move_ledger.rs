@@ -7,13 +7,15 @@ use futures::future::{BoxFuture, try_join_all};
 use http::HeaderMap;
 use minikv_cluster::kv::Kv;
 use minikv_model::object::bucket_settings::{BucketSettings, ObjectSettings};
-use minikv_model::object::moving::{BUCKET_RECORDS, LedgerCall, LedgerRecords, MovePass};
+use minikv_model::object::moving::{
+    BUCKET_RECORDS, LedgerCall, LedgerRecords, MovePass, MovePhase, MoveReport, REPORT_RECORD,
+};
+use minikv_state::cluster_version::ClusterVersion;
 
 use super::OpContext;
 use super::list_objects::text;
 use crate::store::{
-    Bucket, Conditions, GatewayStore, KvError, ListItem, ListRequest, NewContent, NewVersion,
-    Version, WriteBatch,
+    Bucket, Conditions, KvError, ListItem, ListRequest, NewContent, NewVersion, Version, WriteBatch,
 };
 use crate::tenancy::audit;
 
@@ -23,18 +25,17 @@ fn key_of(name: &str) -> Bytes {
     format!("{PREFIX}{name}").into()
 }
 
-/// The pass in a request's headers, if it is genuine.
+/// The pass in a request's headers, if it is genuine and has not expired.
 pub fn pass_of(ctx: &OpContext, headers: &HeaderMap) -> Option<MovePass> {
-    MovePass::verified(headers, ctx.inner.vault.move_token())
+    MovePass::current(headers, &ctx.inner.tokens, ctx.now_ms())
 }
 
-pub(super) async fn look_up(
-    store: &GatewayStore,
-    names: &[String],
-) -> Result<Vec<Option<Version>>, KvError> {
-    let bucket = audit::own_bucket(store.kv()).await?;
+pub(super) async fn look_up(kv: &Kv, names: &[String]) -> Result<Vec<Option<Version>>, KvError> {
+    let Some(bucket) = kv.bucket(audit::BUCKET).await? else {
+        return Ok(vec![None; names.len()]);
+    };
     let keys = Vec::from_iter(names.iter().map(|name| (&bucket, key_of(name))));
-    store.current_versions(&keys).await.into_iter().collect()
+    kv.head_many(&keys).await.into_iter().collect()
 }
 
 async fn list(kv: &Kv, prefix: &str, after: &str) -> Result<Vec<Version>, KvError> {
@@ -60,7 +61,13 @@ fn name_of(record: &Version) -> String {
 }
 
 async fn change(kv: &Kv, call: &LedgerCall) -> Result<(), KvError> {
+    // This also makes a single node raise its version, even if it has begun a move without.
+    let is_known_to_all = kv.router().cluster_cache.may_write(ClusterVersion::V20);
     if let Some((name, phase)) = &call.set_phase {
+        if *phase == MovePhase::Moving && !is_known_to_all {
+            let why = "a move needs cluster version 20; run `minikv cluster upgrade`";
+            return Err(KvError::Unavailable(why.to_owned()));
+        }
         let set = |bucket: &mut Bucket| {
             if let Ok(mut settings) = BucketSettings::decode(&bucket.settings) {
                 settings.move_phase = *phase;
@@ -70,9 +77,6 @@ async fn change(kv: &Kv, call: &LedgerCall) -> Result<(), KvError> {
         let changed = kv.change_bucket(name, set).await?;
         BucketSettings::decode(&changed.settings)
             .map_err(|error| KvError::Damaged(format!("the settings of {name}: {error}")))?;
-    }
-    if call.put.is_empty() && call.delete.is_empty() {
-        return Ok(());
     }
     let (bucket, batch) = (&audit::own_bucket(kv).await?, &WriteBatch::default());
     // The value is in the row, so that reading it needs no second lookup.
@@ -97,10 +101,12 @@ pub fn answer<'a>(
 ) -> BoxFuture<'a, Result<LedgerRecords, KvError>> {
     Box::pin(async move {
         let store = ctx.inner.vault.for_move(pass);
-        change(store.kv(), &call).await?;
+        if call.set_phase.is_some() || !call.put.is_empty() || !call.delete.is_empty() {
+            change(store.kv(), &call).await?;
+        }
         let mut found = Vec::new();
         if !call.get.is_empty() {
-            found.extend(look_up(store, &call.get).await?.into_iter().flatten());
+            found.extend(look_up(store.kv(), &call.get).await?.into_iter().flatten());
         }
         if let Some((prefix, after)) = &call.list {
             found.extend(list(store.kv(), prefix, after).await?);
@@ -110,14 +116,29 @@ pub fn answer<'a>(
     })
 }
 
-/// The name of a bucket that is being moved, if there is one.
-pub fn moving_bucket(kv: &Kv) -> BoxFuture<'_, Result<Option<String>, KvError>> {
+/// The command's last report and its time, while a bucket is being moved.
+pub fn report(kv: Kv) -> BoxFuture<'static, Result<Option<(MoveReport, u64)>, KvError>> {
+    Box::pin(async move {
+        let found = look_up(&kv, &[REPORT_RECORD.to_owned()]).await?;
+        match found.into_iter().flatten().next() {
+            Some(record) if is_moving(&kv).await? => {
+                let damaged = |error| KvError::Damaged(format!("the report of a move: {error}"));
+                let report = serde_json::from_slice(&record.new.tags).map_err(damaged)?;
+                Ok(Some((report, record.modified_ms)))
+            }
+            _ => Ok(None),
+        }
+    })
+}
+
+/// Whether any bucket is being moved.
+pub fn is_moving(kv: &Kv) -> BoxFuture<'_, Result<bool, KvError>> {
     Box::pin(async move {
         let mut after = String::new();
         loop {
             let page = list(kv, BUCKET_RECORDS, &after).await?;
             if page.is_empty() {
-                return Ok(None);
+                return Ok(false);
             }
             for record in &page {
                 after = name_of(record);
@@ -125,9 +146,47 @@ pub fn moving_bucket(kv: &Kv) -> BoxFuture<'_, Result<Option<String>, KvError>> 
                 if let Some(bucket) = bucket
                     && ObjectSettings::decode(&bucket.settings).is_ok_and(|it| it.is_moving())
                 {
-                    return Ok(Some(bucket.name));
+                    return Ok(true);
                 }
             }
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::time::Duration;
+
+    use minikv_base::env::Env;
+    use minikv_node::{Node, NodeOptions};
+    use minikv_sim::Poller;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn move_begins_only_after_the_store_has_cluster_version_20() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut options = NodeOptions::new(dir.path());
+        options.limits.segment_bytes = Some(8 << 20);
+        options.max_initial_version = Some(ClusterVersion::OLDEST);
+        let node = Node::start(Env::real(), options).await.unwrap();
+        let (kv, version) = (node.kv(), || node.version_status().current);
+        let name = audit::own_bucket(&kv).await.unwrap().name;
+        let call = LedgerCall {
+            set_phase: Some((name, MovePhase::Moving)),
+            ..LedgerCall::default()
+        };
+        assert_eq!(version(), ClusterVersion::OLDEST);
+        assert!(matches!(
+            change(&kv, &call).await,
+            Err(KvError::Unavailable(_))
+        ));
+        let begin = || async { change(&kv, &call).await.is_ok() };
+        Poller::within_secs(30)
+            .until_async("the move begins", begin)
+            .await;
+        assert_eq!(version(), ClusterVersion::V20);
+        node.shutdown(Duration::from_secs(5)).await;
+    }
 }

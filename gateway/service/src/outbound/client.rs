@@ -20,6 +20,7 @@
 use std::error::Error;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -143,6 +144,7 @@ pub struct OutboundClient {
     proxy: Result<Option<Proxy>, String>,
     /// A connection is ready again when its last response has been read.
     pool: Mutex<Vec<SendRequest<Outgoing>>>,
+    pub(super) opened: AtomicU64,
 }
 
 impl OutboundClient {
@@ -156,6 +158,7 @@ impl OutboundClient {
             url,
             connector,
             pool: Mutex::default(),
+            opened: AtomicU64::new(0),
         }
     }
 
@@ -258,6 +261,7 @@ impl OutboundClient {
         request: Request<Outgoing>,
     ) -> Result<Response<Incoming>, SendError> {
         let mut connection = self.connect().await?;
+        self.opened.fetch_add(1, Ordering::Relaxed);
         let response = connection.send_request(request).await.map_err(broken)?;
         self.pool.lock().push(connection);
         Ok(response)

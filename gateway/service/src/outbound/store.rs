@@ -207,6 +207,11 @@ impl RemoteStore {
         self.route(bucket).region
     }
 
+    /// This number changes before a server that has restarted can respond.
+    pub fn opened_connections(&self) -> u64 {
+        self.route("").client.opened.load(Ordering::Relaxed)
+    }
+
     pub fn with_policy(self, policy: RetryPolicy) -> RemoteStore {
         RemoteStore { policy, ..self }
     }

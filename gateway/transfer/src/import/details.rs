@@ -55,6 +55,10 @@ impl Details {
         }))
     }
 
+    pub fn lacks_tags(&self) -> bool {
+        self.is_complete && self.tags.is_empty()
+    }
+
     fn attributes(&self, now_ms: u64) -> Option<Attributes> {
         let shown = Attributes::of_headers(&self.headers, now_ms).ok()?;
         Some(Attributes {

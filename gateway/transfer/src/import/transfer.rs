@@ -11,6 +11,8 @@
 //! * a write is conditional on the object that it replaces, so it never replaces one that another
 //!   client has just written.
 
+use std::borrow::Cow;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderMap, HeaderName, Method};
@@ -21,6 +23,7 @@ use minikv_model::object::checksum::Algorithm;
 use minikv_model::object::etag::{unhex, unquoted};
 use minikv_model::object::import::{self, ImportRequest};
 use minikv_model::object::import_source::{self, SourceBucket};
+use minikv_service::outbound::copy::TAG_COUNT;
 use minikv_service::outbound::stall::ResponseBody;
 use minikv_service::outbound::xml::Element;
 use tokio::sync::Semaphore;
@@ -358,10 +361,15 @@ impl VersionCopier<'_> {
         imported: ImportedVersion<'_>,
         source: &HeaderMap,
     ) -> Result<Attributes, Failure> {
-        let call = |method| self.read(method, imported);
+        let (call, mut head) = (|method| self.read(method, imported), Cow::Borrowed(source));
+        // Nobody changes tags during a move, so the listing and the headers together prove that there are none.
+        let details = imported.version.details.as_ref();
+        if self.is_of_move && details.is_some_and(|details| details.lacks_tags()) {
+            head.to_mut().entry(TAG_COUNT).or_insert(0.into());
+        }
         Box::pin(
             self.attributes
-                .read(imported.key, call, source, clock::wall_ms()),
+                .read(imported.key, call, &head, clock::wall_ms()),
         )
         .await
     }

@@ -43,6 +43,7 @@ use minikv_model::object::encryption::BucketDefault;
 use minikv_model::object::import::ImportRequest;
 use minikv_model::object::requester::WriteMethod;
 use minikv_model::object::tags::Tags;
+use minikv_model::object::token::TokenKey;
 use move_gate::MoveGate;
 use parking_lot::Mutex;
 pub(super) use rules::{Actions, damaged_settings};
@@ -65,13 +66,13 @@ pub(super) struct GuardedStore {
     store: GatewayStore,
     rules: BucketRulesCache,
     identities: Identities,
-    move_token: String,
+    tokens: TokenKey,
 }
 
 impl GuardedStore {
-    pub fn new(store: GatewayStore, identities: Identities, move_token: String) -> GuardedStore {
+    pub fn new(store: GatewayStore, identities: Identities, tokens: TokenKey) -> GuardedStore {
         GuardedStore {
-            move_token,
+            tokens,
             store,
             rules: BucketRulesCache::default(),
             identities,
@@ -81,10 +82,6 @@ impl GuardedStore {
     /// Ms since 1970.
     pub fn now_ms(&self) -> u64 {
         self.store.kv().now_ms()
-    }
-
-    pub fn move_token(&self) -> &str {
-        &self.move_token
     }
 
     /// The store, for a request whose pass was verified.

@@ -26,8 +26,9 @@ pub(super) enum MoveGate {
 }
 
 impl<'a> ResolvedBucket<'a> {
+    /// The S3 port has checked its age. A probe must not become a real request by expiring here.
     fn pass(&self) -> Option<MovePass> {
-        MovePass::verified(&self.caller.request().headers, &self.vault.move_token)
+        Some(MovePass::genuine(&self.caller.request().headers, &self.vault.tokens)?.0)
     }
 
     /// Whether the command sends this request for itself. Neither the gate nor a policy stops it.
@@ -105,7 +106,7 @@ impl<'a> ResolvedBucket<'a> {
     async fn are_moved(&self, keys: &[&str]) -> Result<Vec<bool>, OpError> {
         let name = |key: &&str| record_name(KEY_RECORDS, self.directory_name(), key);
         let names = Vec::from_iter(keys.iter().map(name));
-        let found = move_ledger::look_up(&self.vault.store, &names).await;
+        let found = move_ledger::look_up(self.vault.store.kv(), &names).await;
         let found = found.map_err(|error| OpError::kv(error, &self.name, ""))?;
         Ok(found.iter().map(Option::is_some).collect())
     }

@@ -12,7 +12,7 @@ use minikv_base::env::task::race;
 use minikv_client::ClientCall;
 use minikv_client::exit::{Exit, Failure};
 use minikv_model::auth::canonical::query_pairs;
-use minikv_model::object::moving::{ListingKind, MergedListing, MoveNeed, MoveStep, ReadRights};
+use minikv_model::object::moving::{MergedListing, MoveNeed, MoveStep, ReadRights};
 use minikv_service::outbound::client::Outgoing;
 use tokio::sync::{mpsc, oneshot};
 
@@ -104,7 +104,14 @@ impl<'a> Mover<'a> {
                     return;
                 }
             }
-            let supply = Box::pin(self.meet(&demand.need, &demand.request)).await;
+            let meet = Box::pin(self.meet(&demand.need, &demand.request));
+            let supply = match demand.need.step {
+                MoveStep::List(_) => match race(meet, demand.reply.closed()).await {
+                    Either::Left(supply) => supply,
+                    Either::Right(()) => return,
+                },
+                _ => meet.await,
+            };
             if let Err(mut failure) = supply.as_ref().map_err(Clone::clone).map(drop)
                 && reported
                     .get()
@@ -113,9 +120,7 @@ impl<'a> Mover<'a> {
                 reported.set(Some(clock::now()));
                 let bucket = &demand.need.bucket;
                 failure.what = format!("a request to {bucket} has failed: {}", failure.what);
-                self.import
-                    .bar
-                    .suspend(|| self.import.output.warn(&failure));
+                self.warn(&failure);
             }
             drop(demand.reply.send(supply.ok()));
         };
@@ -141,14 +146,8 @@ impl<'a> Mover<'a> {
             MoveStep::List(listing) => return Ok(Supply::Page(self.merge(bucket, listing).await?)),
             MoveStep::CheckEmpty => {
                 let listing = MergedListing {
-                    kind: ListingKind::Versions,
-                    bucket_id: 0,
-                    owner: String::new(),
-                    prefix: String::new(),
-                    delimiter: String::new(),
-                    after: String::new(),
-                    after_version: None,
                     max: 1,
+                    ..MergedListing::default()
                 };
                 if !self.merge(bucket, &listing).await?.entries.is_empty() {
                     return Ok(Supply::NotEmpty);
@@ -220,8 +219,9 @@ impl<'a> Mover<'a> {
             }
         }
         let mut response = self.import.source.relay(call).await.map_err(at_source)?;
+        self.confirm_source(bucket).await?;
         // The source may have lost the key to the sweep by then.
-        if self.ledger.verified(bucket.name, key).await?.is_some() {
+        if self.is_moved(bucket, key).await? {
             return Ok(Some(Supply::Moved));
         }
         let is_answer = match response.status() {

@@ -1,23 +1,20 @@
 //! Says what the move has achieved, and what the operator does next.
 //!
-//! Always true: MinIO's directories are named only if it lists no version in any bucket.
-
-use std::fmt::Write;
+//! Always true: MinIO's directories are named only if it is the move's source, and lists no version in any bucket.
 
 use indicatif::HumanBytes;
 use minikv_client::exit::{Exit, Failure};
 
-use super::Mover;
+use super::source::another_source;
 use super::sweep::Remains;
+use super::{Mover, MovingBucket};
+use crate::import::listing::BucketListing;
 use crate::import::passes::bucket_names;
 use crate::import::report::{MAX_NAMED, versions};
 use crate::import::transfer::at_source;
 
 fn lines(lines: &[String]) -> String {
-    lines.iter().fold(String::new(), |mut text, line| {
-        write!(text, "\n  {line}").expect("a string can grow");
-        text
-    })
+    lines.iter().flat_map(|line| ["\n  ", line]).collect()
 }
 
 impl Mover<'_> {
@@ -37,29 +34,30 @@ impl Mover<'_> {
 
         let (source, deletes) = (self.import.source, self.args.delete_source);
         let names = bucket_names(source).await.map_err(at_source)?;
-        for name in &names {
-            let is_moved = self.buckets.contains_key(name.as_str());
-            let listing = crate::import::listing::BucketListing {
-                bucket: name,
+        let mut refilled = Vec::new();
+        for bucket in names.iter().filter(|_| deletes && count == 0) {
+            let listing = BucketListing {
+                bucket,
                 ..self.source_listing("")
             };
-            if !is_moved {
+            let page = listing.page(None).await.map_err(at_source)?;
+            refilled.extend((!page.lines.is_empty()).then_some(bucket));
+        }
+        let info = self.source_info().await?;
+        let is_from_here =
+            |bucket: &MovingBucket<'_>| info["deploymentID"] == **bucket.deployment.borrow();
+        if !self.buckets.is_empty() && !self.buckets.values().any(is_from_here) {
+            return Err(another_source());
+        }
+        for name in &names {
+            if !self.buckets.get(name.as_str()).is_some_and(is_from_here) {
                 left.push(format!("bucket {name}: not moved"));
-            } else if deletes
-                && count == 0
-                && !listing
-                    .page(None)
-                    .await
-                    .map_err(at_source)?
-                    .lines
-                    .is_empty()
-            {
+            } else if refilled.contains(&name) {
                 left.push(format!("bucket {name}: it has objects again"));
             }
         }
         let mut directories = Vec::new();
         if deletes && left.is_empty() && self.args.exclude.is_empty() {
-            let info = self.source_info().await?;
             let servers = info["servers"].as_array().into_iter().flatten();
             let drives =
                 servers.flat_map(|server| server["drives"].as_array().into_iter().flatten());

@@ -17,7 +17,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::{Frame, Incoming};
-use minikv_base::env::clock::timeout;
+use minikv_base::env::clock::{self, timeout};
 use minikv_base::jobs::Jobs;
 use minikv_client::CliClient;
 use minikv_client::exit::{Exit, Failure};
@@ -50,7 +50,7 @@ const MAX_DOCUMENT: u64 = 4 << 20;
 const MAX_LARGE_DOCUMENTS: usize = 16;
 /// A DeleteObjects with long keys learns of them in this many steps.
 const MAX_ROUNDS: usize = 100;
-/// The client gets status 503 after this time, which is less than the timeouts of AWS SDKs.
+/// A client that waits for a copy gets status 503 after this time, which is less than the timeouts of AWS SDKs.
 const MAX_WAIT: Duration = Duration::from_secs(25);
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 
@@ -122,7 +122,6 @@ impl Socket {
         let ((demands, received), (stopper, stop)) = (mpsc::channel(1), stopper());
         let front = Front(Arc::new(Shared {
             server: here.unsigned_connections(),
-            token: MovePass::token(tokens),
             tokens: tokens.clone(),
             uses_tls: self.tls.is_some(),
             large_documents: Semaphore::new(MAX_LARGE_DOCUMENTS),
@@ -149,7 +148,6 @@ struct Front(Arc<Shared>);
 
 struct Shared {
     server: OutboundClient,
-    token: String,
     tokens: TokenKey,
     uses_tls: bool,
     large_documents: Semaphore,
@@ -210,7 +208,6 @@ impl Shared {
         }
         let (start, mut rest) = (start.freeze(), (!is_whole).then_some(body));
         let mut pass = MovePass {
-            token: self.token.clone(),
             client: Some((peer, self.uses_tls)),
             is_probe: !is_whole,
             ..MovePass::default()
@@ -218,6 +215,7 @@ impl Shared {
         let mut page = None;
         for _ in 0..MAX_ROUNDS {
             let mut request = Request::from_parts(head.clone(), whole(start.clone()));
+            pass.token = MovePass::token(&self.tokens, clock::wall_ms());
             pass.length = length.filter(|_| pass.is_probe);
             if pass.length.is_some() && start.is_empty() {
                 // The server would reject an empty body before it looks at the key.
@@ -284,23 +282,21 @@ impl Shared {
 
     async fn demand(&self, need: &MoveNeed, request: &Parts) -> Result<Supply, BodyError> {
         let (reply, supply) = oneshot::channel();
-        let (need, request) = (need.clone(), request.clone());
+        let demand = Demand {
+            need: need.clone(),
+            request: request.clone(),
+            reply,
+        };
         let asked = async {
-            self.demands
-                .send(Demand {
-                    need,
-                    request,
-                    reply,
-                })
-                .await
-                .ok()?;
+            self.demands.send(demand).await.ok()?;
             supply.await.ok()?
         };
-        Ok(timeout(MAX_WAIT, asked)
-            .await
-            .ok()
-            .flatten()
-            .ok_or("the demand was not met")?)
+        let supply = match need.step {
+            // A listing would start again at each attempt. It fails if a store is silent.
+            MoveStep::List(_) | MoveStep::CheckEmpty => asked.await,
+            _ => timeout(MAX_WAIT, asked).await.ok().flatten(),
+        };
+        Ok(supply.ok_or("the demand was not met")?)
     }
 
     async fn with_entries(

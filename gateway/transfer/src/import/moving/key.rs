@@ -63,6 +63,16 @@ async fn crc(client: &CliClient, body: ResponseBody) -> Result<u64, Failure> {
 }
 
 impl<'a> Mover<'a> {
+    pub(super) async fn is_moved(
+        &self,
+        bucket: &MovingBucket<'a>,
+        key: &str,
+    ) -> Result<bool, Failure> {
+        let has_record = self.ledger.verified(bucket.name, key).await?.is_some();
+        // The records are deleted after the bucket's move has ended.
+        Ok(has_record || bucket.stage.get() >= Some(Stage::Moved))
+    }
+
     /// The headers of the key's newest version at the source. `None` if it is known to have no versions.
     pub(super) async fn head_at_source(
         &self,
@@ -117,6 +127,7 @@ impl<'a> Mover<'a> {
                 });
             }
         }
+        self.confirm_source(bucket).await?;
         Ok(Key { name, versions })
     }
 
@@ -160,6 +171,7 @@ impl<'a> Mover<'a> {
             .record_moved(bucket.name, name, &verified, was_hidden);
         recorded.await?;
         self.progress.add_moved(&key);
+        self.progress.is_stalled.update(|is| is && is_for_request);
         if is_for_request && self.args.delete_source && !key.versions.is_empty() {
             // If the queue is full, the sweep deletes the key.
             drop(self.moved_early.try_send((bucket.name, key)));

@@ -11,16 +11,15 @@ use minikv_client::exit::{Exit, Failure};
 use minikv_client::{CliClient, ClientCall};
 use minikv_model::object::etag::hex;
 use minikv_model::object::moving::{
-    BUCKET_RECORDS, KEY_RECORDS, LEDGER_PATH, LedgerCall, LedgerRecords, MovePhase, record_name,
+    BUCKET_RECORDS, KEY_RECORDS, LEDGER_PATH, LedgerCall, LedgerRecords, MovePhase,
+    RUN_RECORD as RUN, record_name,
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::{Mutex, Notify, OnceCell};
 
-use crate::import::listing::Version;
+use crate::import::listing::{Key, Version};
 
-/// Identifies the command that started last.
-const RUN: &str = "run";
 /// Begins the name of the record of a deleted key whose delete marker is not copied yet.
 pub const HIDDEN_RECORDS: &str = "hidden/";
 const MAX_RESPONSE: usize = 64 << 20;
@@ -36,6 +35,8 @@ pub enum Stage {
     Checked,
     /// minikv no longer needs the source.
     Moved,
+    /// `KeySums` have replaced the records of the keys.
+    Closed,
     /// The source's bucket is empty.
     Emptied,
 }
@@ -44,6 +45,36 @@ pub enum Stage {
 pub struct BucketRecord {
     pub deployment: String,
     pub stage: Stage,
+    #[serde(default)]
+    pub sums: KeySums,
+}
+
+/// Checksums of the verified keys that the source still has, in 256 sets. A key's record counts only
+/// if its set has no sum (`closing`).
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct KeySums(BTreeMap<u8, u64>);
+
+impl KeySums {
+    fn set_of(key: &str) -> u8 {
+        Sha256::digest(key)[0]
+    }
+
+    pub fn has_set_of(&self, key: &str) -> bool {
+        !self.0.is_empty() && self.0.contains_key(&KeySums::set_of(key))
+    }
+
+    pub fn add(&mut self, key: &Key) {
+        let digest = Sha256::digest(format!("{} {}", key.name, Verified::of(&key.versions).0));
+        let start = digest.first_chunk().expect("a digest has 32 bytes");
+        let sum = self.0.entry(KeySums::set_of(&key.name)).or_default();
+        *sum = sum.wrapping_add(u64::from_be_bytes(*start));
+    }
+
+    /// The sums that `found` does not confirm.
+    pub fn unconfirmed(mut self, found: &KeySums) -> KeySums {
+        self.0.retain(|set, sum| found.0.get(set) != Some(sum));
+        self
+    }
 }
 
 /// The record of a moved key: a digest of each version that was verified, newest first.
@@ -136,11 +167,12 @@ impl<'a> Ledger<'a> {
         add(&mut shared.call.borrow_mut());
         let result = shared.result.get_or_init(async || {
             let _turn = turn.lock().await;
-            if !Rc::ptr_eq(&next.borrow(), &shared) {
-                return Err(Failure::new(Exit::Unavailable, "the request was canceled"));
+            // Otherwise its sender was canceled, and it is sent again.
+            if Rc::ptr_eq(&next.borrow(), &shared) {
+                next.take();
             }
-            next.take();
-            self.send(shared.call.take()).await
+            let call = shared.call.borrow().clone();
+            self.send(call).await
         });
         let records = result.await.as_ref().map_err(Clone::clone)?;
         Ok(records.get(name).cloned())
@@ -231,20 +263,23 @@ impl<'a> Ledger<'a> {
         self.send(call).await.map(drop)
     }
 
+    pub async fn delete(&self, delete: Vec<String>) -> Result<(), Failure> {
+        self.share(true, |call| call.delete.extend(delete), "")
+            .await
+            .map(drop)
+    }
+
     pub async fn forget_keys(&self, bucket: &str) -> Result<(), Failure> {
-        let (prefix, mut after) = (record_name(KEY_RECORDS, bucket, ""), String::new());
-        loop {
-            let delete = Vec::from_iter(self.page(&prefix, &after).await?.into_keys());
-            let Some(last) = delete.last() else {
-                return Ok(());
-            };
-            after.clone_from(last);
-            let call = LedgerCall {
-                delete,
-                ..LedgerCall::default()
-            };
-            self.send(call).await?;
+        for kind in [KEY_RECORDS, HIDDEN_RECORDS] {
+            let (prefix, mut after) = (record_name(kind, bucket, ""), String::new());
+            while let names = Vec::from_iter(self.page(&prefix, &after).await?.into_keys())
+                && let Some(last) = names.last()
+            {
+                after.clone_from(last);
+                self.delete(names).await?;
+            }
         }
+        Ok(())
     }
 }
 
@@ -260,6 +295,9 @@ fn unreadable(cause: serde_json::Error) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use minikv_model::object::moving::{MoveReport, REPORT_RECORD};
+    use serde_json::{Value, json};
+
     use super::*;
 
     fn history(count: u64) -> Vec<Version> {
@@ -269,6 +307,53 @@ mod tests {
             ..Version::default()
         };
         (0..count).rev().map(version).collect()
+    }
+
+    /// A move that an earlier build began must continue.
+    #[test]
+    fn records_of_cluster_version_20_are_read_and_written_unchanged() {
+        let mut versions = history(2);
+        (versions[0].etag, versions[1].id) = ("e".to_owned(), "null".to_owned());
+        let (name, mut sums) = ("é".repeat(401), KeySums::default());
+        let key = Key { name, versions };
+        sums.add(&key);
+        let stages = [
+            Stage::Started,
+            Stage::Checked,
+            Stage::Moved,
+            Stage::Closed,
+            Stage::Emptied,
+        ];
+        let deployment = "id".to_owned();
+        let bucket = BucketRecord {
+            deployment,
+            stage: Stage::Closed,
+            sums,
+        };
+        let report = MoveReport {
+            text: "half".to_owned(),
+            is_stalled: true,
+        };
+        let written = json!({
+            "stages": stages,
+            REPORT_RECORD: report,
+            format!("{BUCKET_RECORDS}box"): bucket,
+            record_name(HIDDEN_RECORDS, "box", "a"): "box/a",
+            record_name(KEY_RECORDS, "box", &key.name): Verified::of(&key.versions).0,
+        });
+        let golden: Value = serde_json::from_str(include_str!("golden/records.json")).unwrap();
+        assert_eq!(written, golden);
+        let read: BucketRecord = serde_json::from_str(&golden["buckets/box"].to_string()).unwrap();
+        assert!(
+            read.sums.has_set_of(&key.name) && read.sums.unconfirmed(&bucket.sums).0.is_empty()
+        );
+        let without_sums = r#"{"deployment":"id","stage":"checked"}"#;
+        assert!(
+            serde_json::from_str::<BucketRecord>(without_sums)
+                .unwrap()
+                .stage
+                == Stage::Checked
+        );
     }
 
     #[test]

@@ -209,17 +209,18 @@ impl<'a> Mover<'a> {
     /// Drops the keys that the source no longer answers for.
     async fn unmoved(&self, bucket: &str, mut names: Names) -> Result<Names, Failure> {
         names.retain(|name, _| !self.args.excludes(bucket, name));
-        let keys = names.iter().filter(|it| !it.1.is_empty());
-        let moved = try_join_all(keys.map(async |(key, _)| {
-            Ok::<_, Failure>(
-                self.ledger
-                    .verified(bucket, key)
-                    .await?
-                    .map(|_| key.clone()),
-            )
-        }));
-        for key in moved.await?.into_iter().flatten() {
-            names.remove(&key);
+        let keys = Vec::from_iter(
+            names
+                .iter()
+                .filter(|it| !it.1.is_empty())
+                .map(|it| it.0.clone()),
+        );
+        let are_moved = try_join_all(
+            keys.iter()
+                .map(|key| self.is_moved(&self.buckets[bucket], key)),
+        );
+        for (key, _) in keys.iter().zip(are_moved.await?).filter(|it| it.1) {
+            names.remove(key);
         }
         Ok(names)
     }
@@ -326,6 +327,7 @@ impl<'a> Mover<'a> {
                 entries.extend(lines.into_iter().map(|line| (name.clone(), Some(line))));
             }
         }
+        self.confirm_source(bucket).await?;
         let is_truncated = entries.len() > listing.max;
         entries.truncate(listing.max);
         Ok(MergedPage {

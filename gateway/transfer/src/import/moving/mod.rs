@@ -12,6 +12,7 @@
 //! Elsewhere: the server's part (`minikv_model::object::moving`), the reasons (`docs/internals/decisions/move.md`).
 
 mod check;
+mod closing;
 mod demand;
 mod ending;
 mod front;
@@ -23,6 +24,7 @@ mod page;
 mod progress;
 mod removal;
 mod room;
+mod source;
 mod start;
 mod sweep;
 
@@ -32,15 +34,16 @@ use std::path::PathBuf;
 
 use clap::Args;
 use futures::future::{Either, pending};
+use minikv_base::env::clock;
 use minikv_base::env::task::race;
-use minikv_client::CliClient;
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::interrupt::until_stopped;
+use minikv_client::{CliClient, ComputedHeader};
 use minikv_client::{confirm, output};
 use minikv_config::ListenAddr;
 use minikv_model::object::moving::MovePass;
 use minikv_model::object::token::TokenKey;
-use tokio::sync::{OnceCell, RwLock, mpsc};
+use tokio::sync::{Mutex, OnceCell, RwLock, mpsc};
 
 use super::iam::IamImport;
 use super::listing::{BucketListing, Key};
@@ -49,7 +52,7 @@ use super::report::Report;
 use super::settings::Buckets;
 use super::transfer::VersionCopier;
 pub(super) use key::SHIELD_UNTIL_MS;
-use ledger::{Ledger, Stage};
+use ledger::{KeySums, Ledger, Stage};
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Moving from MinIO")]
@@ -81,11 +84,14 @@ pub struct MoveArgs {
 }
 
 impl MoveArgs {
+    fn excluded_prefixes(&self, bucket: &str) -> impl Iterator<Item = &str> {
+        let excluded = self.exclude.iter();
+        let excluded = excluded.map(|it| it.split_once('/').unwrap_or((it, "")));
+        excluded.filter_map(move |(name, prefix)| (name == bucket).then_some(prefix))
+    }
+
     fn excludes(&self, bucket: &str, key: &str) -> bool {
-        self.exclude.iter().any(|excluded| {
-            let (name, prefix) = excluded.split_once('/').unwrap_or((excluded, ""));
-            name == bucket && key.starts_with(prefix)
-        })
+        self.excluded_prefixes(bucket).any(|it| key.starts_with(it))
     }
 
     pub fn confirm(&self, is_dry_run: bool, output: output::Output) -> Result<(), Failure> {
@@ -99,12 +105,15 @@ impl MoveArgs {
 }
 
 /// The header value that lets the command's own requests see the keys that it is moving.
-pub fn own_pass(tokens: &TokenKey) -> String {
-    let pass = MovePass {
-        token: MovePass::token(tokens),
-        ..MovePass::default()
-    };
-    pass.header()
+pub fn own_pass(tokens: &TokenKey) -> ComputedHeader {
+    let tokens = tokens.clone();
+    Box::new(move || {
+        let pass = MovePass {
+            token: MovePass::token(&tokens, clock::wall_ms()),
+            ..MovePass::default()
+        };
+        pass.header()
+    })
 }
 
 struct MovingBucket<'a> {
@@ -115,12 +124,15 @@ struct MovingBucket<'a> {
     stage: Cell<Option<Stage>>,
     /// The deployment ID of the MinIO that it comes from.
     deployment: RefCell<String>,
+    sums: RefCell<KeySums>,
     /// Shared by the moves of its keys. Clients write without asking once the bucket's move has ended.
     ending: RwLock<()>,
     is_source_ready: OnceCell<()>,
     copier: OnceCell<VersionCopier<'a>>,
     /// Whether keys were deleted at the source during this pass. Deleting `a` uncovers `a/b`.
     has_shrunk: Cell<bool>,
+    /// The passes in a row that have deleted keys, but found nothing to move.
+    deleting_passes: Cell<u32>,
     /// Each pass reports its first failure, unless it is the same as the last one.
     last_failure: RefCell<String>,
 }
@@ -134,12 +146,17 @@ struct Mover<'a> {
     locks: locks::KeyLocks,
     hidden: locks::HiddenKeys,
     room: room::Room,
+    known_source: Mutex<Option<source::KnownSource>>,
     progress: progress::Progress,
     /// Keys that were moved for a request, to be deleted before the sweep reaches them.
     moved_early: mpsc::Sender<(&'a str, Key)>,
 }
 
 impl<'a> Mover<'a> {
+    fn warn(&self, failure: &Failure) {
+        self.import.bar.suspend(|| self.import.output.warn(failure));
+    }
+
     fn source_listing(&self, bucket: &'a str) -> BucketListing<'a> {
         BucketListing {
             client: self.import.source,
@@ -177,10 +194,12 @@ pub async fn run(
             report,
             stage: Cell::new(record.map(|it| it.stage)),
             deployment: RefCell::new(record.map(|it| it.deployment.clone()).unwrap_or_default()),
+            sums: RefCell::new(record.map(|it| it.sums.clone()).unwrap_or_default()),
             ending: RwLock::default(),
             is_source_ready: OnceCell::new(),
             copier: OnceCell::new(),
             has_shrunk: Cell::new(false),
+            deleting_passes: Cell::new(0),
             last_failure: RefCell::default(),
         };
         (settings.from, bucket)
@@ -195,6 +214,7 @@ pub async fn run(
         locks: locks::KeyLocks::default(),
         hidden: locks::HiddenKeys::default(),
         room: room::Room::default(),
+        known_source: Mutex::default(),
         progress: progress::Progress::default(),
         moved_early,
     };
@@ -212,7 +232,11 @@ pub async fn run(
             import.output.warn(failure);
             output::note("Clients are still being served. Stop this command to run it again.");
         }
+        let has_failed = done.is_err();
         outcome.replace(Some(done));
+        if has_failed {
+            mover.keep_reporting(true).await;
+        }
         pending::<()>().await;
     };
     let work = async {

@@ -1,18 +1,22 @@
 //! Shows how far the move is, and when it will end.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
 use std::ops::AddAssign;
 use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanDuration};
 use minikv_base::env::clock;
 use minikv_client::exit::Failure;
+use minikv_model::object::moving::{MoveReport, REPORT_RECORD};
+use tokio::sync::Mutex;
 
 use super::Mover;
 use crate::import::listing::Key;
 
 /// Without a terminal, progress is printed every so many seconds.
 const LINE_SECONDS: u64 = 30;
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// A version takes about as long as this many more bytes.
 const VERSION_BYTES: u64 = 256 << 10;
 
@@ -50,6 +54,11 @@ pub struct Progress {
     passed: Cell<Amount>,
     /// What this command has moved.
     pub moved: Cell<Amount>,
+    /// Whether the sweep has failed since it last got further.
+    pub is_stalled: Cell<bool>,
+    text: RefCell<Option<String>>,
+    /// Held while a report is sent.
+    pub reporting: Mutex<()>,
 }
 
 fn add(sum: &Cell<Amount>, key: &Key) {
@@ -77,15 +86,8 @@ impl Mover<'_> {
     pub(super) async fn show_progress(&self) -> Failure {
         let (began, bar, mut seconds) = (clock::now(), &self.import.bar, 0);
         loop {
-            clock::sleep(Duration::from_secs(1)).await;
-            seconds += 1;
-            let Progress {
-                total,
-                passed,
-                moved,
-            } = &self.progress;
-            let (total, passed) = (total.get(), passed.get());
-            let rate = moved.get().work() / began.elapsed().as_secs_f64();
+            let (total, passed) = (self.progress.total.get(), self.progress.passed.get());
+            let rate = self.progress.moved.get().work() / began.elapsed().as_secs_f64();
             let left = Duration::try_from_secs_f64((total.work() - passed.work()) / rate).ok();
             let (done, bytes) = (
                 passed.versions.min(total.versions),
@@ -109,6 +111,8 @@ impl Mover<'_> {
                     "seconds_left": left.map(|left| left.as_secs()),
                 })
             };
+            self.progress.text.replace(Some(text.clone()));
+            seconds += 1;
             if !bar.is_hidden() {
                 bar.set_message(text);
             } else if seconds % LINE_SECONDS == 0
@@ -116,6 +120,28 @@ impl Mover<'_> {
             {
                 return failure;
             }
+            clock::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// Tells the server, for `minikv status`.
+    pub(super) async fn report(&self, has_given_up: bool) -> Result<(), Failure> {
+        let _reporting = self.progress.reporting.lock().await;
+        let text = self.progress.text.borrow().clone();
+        let report = MoveReport {
+            text: text.unwrap_or_else(|| "checking MinIO's objects".to_owned()),
+            is_stalled: has_given_up || self.progress.is_stalled.get(),
+        };
+        let report = serde_json::to_string(&report).expect("a report has only a text and a flag");
+        self.ledger.put(REPORT_RECORD.to_owned(), report).await
+    }
+
+    pub(super) async fn keep_reporting(&self, has_given_up: bool) -> Infallible {
+        loop {
+            if let Err(failure) = self.persist(async || self.report(has_given_up).await).await {
+                self.warn(&failure);
+            }
+            clock::sleep(REPORT_INTERVAL).await;
         }
     }
 }

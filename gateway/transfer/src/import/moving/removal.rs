@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use http::Method;
-use minikv_admin::cluster_status::ClusterStatus;
 use minikv_admin::drives::ErasureResponse;
 use minikv_base::env::clock;
 use minikv_client::ClientCall;
@@ -44,11 +43,11 @@ impl<'a> Mover<'a> {
     }
 
     async fn check_redundancy(&self) -> Result<(), Failure> {
-        let groups = match self.admin.send_json(admin_call("cluster")).await {
-            Ok(ClusterStatus { groups, .. }) => groups,
-            Err(failure) if failure.code.as_deref() == Some("NotInCluster") => Vec::new(),
-            Err(failure) => return Err(failure),
-        };
+        let groups = self
+            .cluster()
+            .await?
+            .map(|it| it.groups)
+            .unwrap_or_default();
         let erasure: ErasureResponse = self.admin.send_json(admin_call("erasure")).await?;
         let (health, packs) = (self.summary().await?.health, erasure.report);
         let mut drives = packs.drives.iter();
@@ -71,7 +70,7 @@ impl<'a> Mover<'a> {
         Err(Failure::new(Exit::Unavailable, what).fix("see `minikv status`"))
     }
 
-    pub(super) async fn may_have_locks(&self, bucket: &MovingBucket<'a>) -> Result<bool, Failure> {
+    async fn may_have_locks(&self, bucket: &MovingBucket<'a>) -> Result<bool, Failure> {
         match get(self.import.source, bucket.name, LOCK.1).await {
             Err(failure) if is_transient(&failure) => Err(at_source(failure)),
             lock => Ok(lock.is_ok()),
@@ -89,6 +88,7 @@ impl<'a> Mover<'a> {
             return Ok(kept);
         }
         self.check_redundancy().await?;
+        self.confirm_source(bucket).await?;
         let mut keep = |key: &str, why: &str| {
             kept.insert(
                 key.to_owned(),

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use minikv_admin::cluster_status::ClusterStatus;
 use minikv_admin::status::Status;
 use minikv_admin::summary::StoreSummary;
 use minikv_base::env::clock::{self, Instant};
@@ -58,6 +59,26 @@ impl Mover<'_> {
         self.admin.send_json(call).await
     }
 
+    /// `None` for a single node.
+    pub(super) async fn cluster(&self) -> Result<Option<ClusterStatus>, Failure> {
+        match self.admin.send_json(admin_call("cluster")).await {
+            Err(failure) if failure.code.as_deref() == Some("NotInCluster") => Ok(None),
+            cluster => cluster,
+        }
+    }
+
+    /// The least free space of any node's data directory.
+    async fn free_for_log(&self) -> Result<Option<u64>, Failure> {
+        if let Some(ClusterStatus { nodes, .. }) = self.cluster().await? {
+            return Ok(nodes
+                .iter()
+                .filter_map(|it| Some(it.disk?.free_bytes))
+                .min());
+        }
+        let status: Status = self.admin.send_json(admin_call("status")).await?;
+        Ok(status.disk.map(|disk| disk.free_bytes))
+    }
+
     pub(super) async fn free_bytes(&self) -> Result<u64, Failure> {
         let unknown = || Failure::new(Exit::Unavailable, "minikv does not know its free space");
         self.summary().await?.space.free_bytes.ok_or_else(unknown)
@@ -88,8 +109,7 @@ impl Mover<'_> {
             let in_transit = room.in_transit.get();
             let free = self.free_bytes().await?;
             // That figure assumes that the log has been packed, which takes time and space.
-            let status: Status = self.admin.send_json(admin_call("status")).await?;
-            let for_log = status.disk.map_or(u64::MAX, |disk| disk.free_bytes);
+            let for_log = self.free_for_log().await?.unwrap_or(u64::MAX);
             let reserves = [free, for_log].map(|bytes| bytes / RESERVE_DIVISOR);
             let reserves @ [reserve, log_reserve] = room.reserves.get().unwrap_or(reserves);
             room.reserves.set(Some(reserves));

@@ -14,17 +14,16 @@ use minikv_client::ClientCall;
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::output::note;
 use minikv_model::object::moving::MovePhase;
-use serde_json::Value;
+use minikv_state::cluster_version::ClusterVersion;
 
-use super::ledger::{BucketRecord, HIDDEN_RECORDS, Stage};
+use super::ledger::{BucketRecord, HIDDEN_RECORDS, KeySums, Stage};
 use super::{Mover, MovingBucket};
 use crate::import::bucket::Inspected;
 use crate::import::listing::BucketListing;
-use crate::import::minio::{self, admin_call};
+use crate::import::minio;
 use crate::import::passes::Import;
 use crate::import::report::NotCopied;
-use crate::import::settings::{NOTIFICATIONS, get};
-use crate::import::transfer::{VersionCopier, at_source, is_transient};
+use crate::import::transfer::{VersionCopier, at_source};
 
 /// How long clients wait for the check of the source's objects. A longer one runs while they are served.
 const CHECK_TIME: Duration = Duration::from_secs(2);
@@ -72,6 +71,7 @@ impl<'a> Mover<'a> {
         let is_first = new.len() == self.buckets.len();
         let mut inspected = Vec::new();
         if !new.is_empty() {
+            self.check_version().await?;
             let deployment = self.deployment().await?;
             for some in new.chunks(AT_ONCE) {
                 let some = some.iter().map(|bucket| self.inspect(bucket, &deployment));
@@ -111,6 +111,7 @@ impl<'a> Mover<'a> {
         }
 
         self.ledger.take_over().await?;
+        self.report(false).await?;
         let begin = |bucket| self.set_stage(bucket, Stage::Started, Some(MovePhase::Moving));
         let new = stream::iter(new).map(Ok);
         new.try_for_each_concurrent(AT_ONCE, begin).await?;
@@ -129,32 +130,43 @@ impl<'a> Mover<'a> {
         stage: Stage,
         phase: Option<MovePhase>,
     ) -> Result<(), Failure> {
+        let sums = bucket.sums.borrow().clone();
+        self.save(bucket, stage, sums, phase).await
+    }
+
+    pub(super) async fn save(
+        &self,
+        bucket: &MovingBucket<'a>,
+        stage: Stage,
+        sums: KeySums,
+        phase: Option<MovePhase>,
+    ) -> Result<(), Failure> {
         let deployment = bucket.deployment.borrow().clone();
-        let record = BucketRecord { deployment, stage };
+        let record = BucketRecord {
+            deployment,
+            stage,
+            sums,
+        };
         self.ledger
             .record_bucket(bucket.name, &record, phase)
             .await?;
         bucket.stage.set(Some(stage));
+        bucket.sums.replace(record.sums);
         Ok(())
     }
 
-    pub(super) async fn source_info(&self) -> Result<Value, Failure> {
-        let info = self
-            .import
-            .source
-            .send_json(admin_call("info").once())
-            .await;
-        info.map_err(|failure| match at_source(failure) {
-            failure if is_transient(&failure) => failure,
-            failure => failure.fix("--move needs a MinIO server, and its root key"),
-        })
-    }
-
-    async fn deployment(&self) -> Result<String, Failure> {
-        let info = self.source_info().await?;
-        let id = info["deploymentID"].as_str().filter(|id| !id.is_empty());
-        let unknown = || Failure::new(Exit::Unavailable, "it does not report its deployment ID");
-        Ok(id.ok_or_else(|| at_source(unknown()))?.to_owned())
+    /// A single node raises its version by itself.
+    async fn check_version(&self) -> Result<(), Failure> {
+        let cluster = self.cluster().await?.filter(|it| it.nodes.len() > 1);
+        if cluster
+            .and_then(|it| it.cluster_version)
+            .is_some_and(|it| it.current < ClusterVersion::V20.0)
+        {
+            let what = "a move needs cluster version 20, because older nodes would show its buckets as complete";
+            let fix = "when all nodes run this release, run `minikv cluster upgrade`";
+            return Err(Failure::new(Exit::Precondition, what).fix(fix));
+        }
+        Ok(())
     }
 
     async fn inspect(
@@ -190,64 +202,6 @@ impl<'a> Mover<'a> {
             return refuse(what, "let them finish, or add --exclude-uploads");
         }
         Ok(inspected)
-    }
-
-    /// MinIO would send the deletions of `--delete-source` on to its replica.
-    async fn check_replication(&self, bucket: &str) -> Result<(), Failure> {
-        if !self.args.delete_source {
-            return Ok(());
-        }
-        match get(self.import.source, bucket, "replication").await {
-            Err(failure) if failure.exit == Exit::NotFound => Ok(()),
-            Err(failure) => Err(at_source(failure)),
-            Ok(_) => {
-                let what = format!(
-                    "MinIO replicates bucket {bucket}, so --delete-source could empty the replica too"
-                );
-                let fix = "remove the rules first: mc replicate rm --all --force ALIAS/BUCKET";
-                Err(Failure::new(Exit::Precondition, what).fix(fix))
-            }
-        }
-    }
-
-    /// Confirms that the source is the same as before, and stops it from expiring objects or reporting deletions.
-    pub(super) async fn prepare_source(&self, bucket: &MovingBucket<'a>) -> Result<(), Failure> {
-        let prepare = async || {
-            let (name, source) = (bucket.name, self.import.source);
-            if self.deployment().await? != *bucket.deployment.borrow() {
-                let what = format!("the move of bucket {name} began with another MinIO server");
-                let fix = "check --from, and that MinIO's drives are mounted";
-                return Err(Failure::new(Exit::Precondition, what).fix(fix));
-            }
-            self.check_replication(name).await?;
-            let put = async |resource, document: String| {
-                let call = ClientCall::new(Method::PUT)
-                    .bucket(name)
-                    .query(resource, "");
-                let sent = source.send(call.document(document.into())).await;
-                sent.map(drop).map_err(at_source)
-            };
-            match get(source, name, "lifecycle").await {
-                Ok(rules) => {
-                    let rules = String::from_utf8_lossy(&rules);
-                    put(
-                        "lifecycle",
-                        rules.replace("<Status>Enabled<", "<Status>Disabled<"),
-                    )
-                    .await?;
-                }
-                Err(failure) if failure.exit == Exit::NotFound => {}
-                Err(failure) => return Err(at_source(failure)),
-            }
-            if self.args.delete_source {
-                put(NOTIFICATIONS.1, "<NotificationConfiguration/>".to_owned()).await?;
-            }
-            Ok(())
-        };
-        let prepared = bucket
-            .is_source_ready
-            .get_or_try_init(|| Box::pin(prepare()));
-        prepared.await.copied()
     }
 
     pub(super) async fn copier<'b>(

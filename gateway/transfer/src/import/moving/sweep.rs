@@ -9,13 +9,13 @@ use futures::future::Either;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use minikv_base::env::clock;
 use minikv_base::env::task::{race, read_ahead_unordered};
-use minikv_client::exit::{Exit, Failure};
+use minikv_client::exit::Failure;
 use minikv_client::output::visible;
-use minikv_model::object::moving::MovePhase;
+use minikv_model::object::moving::REPORT_RECORD;
 use tokio::sync::mpsc;
 
 use super::check::has_compliance_lock;
-use super::ledger::Stage;
+use super::ledger::{KeySums, Stage};
 use super::locks::path;
 use super::progress::Amount;
 use super::{Mover, MovingBucket};
@@ -29,6 +29,9 @@ use crate::import::transfer::{at_source, is_transient};
 /// The keys that are waiting, being copied, or waiting to be deleted.
 pub const WINDOW: usize = 1_000;
 const PAUSE: Duration = Duration::from_secs(2);
+/// Each batch of deletions needs a check of the store's redundancy, so a small one waits for more keys.
+const BATCH_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_DELETING_PASSES: u32 = 4;
 
 /// What a pass has left at the source.
 #[derive(Default)]
@@ -38,6 +41,7 @@ pub struct Remains {
     pub count: u64,
     /// The first keys, each with the reason.
     pub named: Vec<String>,
+    sums: KeySums,
     /// Whether another pass can achieve more.
     may_change: bool,
 }
@@ -67,14 +71,16 @@ impl<'a> Mover<'a> {
             match step().await {
                 Err(failure) if may_pass(&failure) => {
                     if last != failure.what {
-                        self.import
-                            .bar
-                            .suspend(|| self.import.output.warn(&failure));
+                        self.warn(&failure);
                     }
+                    self.progress.is_stalled.set(true);
                     last = failure.what;
                     clock::sleep(PAUSE).await;
                 }
-                done => return done,
+                done => {
+                    self.progress.is_stalled.update(|is| is && last.is_empty());
+                    return done;
+                }
             }
         }
     }
@@ -86,6 +92,32 @@ impl<'a> Mover<'a> {
         moved_early: mpsc::Receiver<(&'a str, Key)>,
         quotas: Option<IamImport<'_>>,
     ) -> Result<(), Failure> {
+        let work = async {
+            let remains = Box::pin(self.check_and_sweep(is_checked, moved_early)).await;
+            // A report that is canceled could still arrive after its deletion.
+            drop(self.progress.reporting.lock().await);
+            remains
+        };
+        let Either::Left(remains) = race(work, self.keep_reporting(false)).await;
+        let remains = remains?;
+        // Earlier, clients could have used up a quota that the remaining objects need.
+        if let Some(mut iam) = quotas {
+            let names = Vec::from_iter(self.buckets.keys().map(|name| (*name).to_owned()));
+            iam.quotas(self.import.source, &names).await?;
+            iam.finish()?;
+        }
+        if remains.iter().all(|remains| remains.missing == 0) {
+            self.persist(async || self.ledger.delete(vec![REPORT_RECORD.to_owned()]).await)
+                .await?;
+        }
+        self.persist(async || self.report_end(&remains).await).await
+    }
+
+    async fn check_and_sweep(
+        &self,
+        is_checked: bool,
+        moved_early: mpsc::Receiver<(&'a str, Key)>,
+    ) -> Result<Vec<Remains>, Failure> {
         for bucket in self.buckets.values() {
             if bucket.stage.get() < Some(Stage::Emptied) {
                 self.persist(async || self.prepare_source(bucket).await)
@@ -101,18 +133,11 @@ impl<'a> Mover<'a> {
             self.show_progress(),
             Box::pin(self.remove_early(moved_early)),
         );
-        let remains = match race(Box::pin(self.sweep()), beside).await {
-            Either::Left(remains) => remains?,
-            Either::Right(Either::Left(failure)) => return Err(failure),
+        match race(Box::pin(self.sweep()), beside).await {
+            Either::Left(remains) => remains,
+            Either::Right(Either::Left(failure)) => Err(failure),
             Either::Right(Either::Right(())) => unreachable!("the mover holds the sender"),
-        };
-        // Earlier, clients could have used up a quota that the remaining objects need.
-        if let Some(mut iam) = quotas {
-            let names = Vec::from_iter(self.buckets.keys().map(|name| (*name).to_owned()));
-            iam.quotas(self.import.source, &names).await?;
-            iam.finish()?;
         }
-        self.persist(async || self.report_end(&remains).await).await
     }
 
     async fn sweep(&self) -> Result<Vec<Remains>, Failure> {
@@ -136,37 +161,41 @@ impl<'a> Mover<'a> {
     }
 
     async fn pass(&self, bucket: &MovingBucket<'a>) -> Result<Remains, Failure> {
-        let deletes = self.args.delete_source;
         self.room.wait_again();
-        let remains = RefCell::new(Remains::default());
+        if bucket.stage.get() == Some(Stage::Closed) {
+            self.reopen(bucket).await?;
+        }
+        let remains = RefCell::new(Remains {
+            sums: bucket.sums.borrow().clone(),
+            ..Remains::default()
+        });
+        let moved_before = self.progress.moved.get().versions;
         if bucket.stage.get() < Some(Stage::Emptied) {
             self.visit_all(bucket, &remains).await?;
         }
         let mut remains = remains.into_inner();
-        remains.may_change |= bucket.has_shrunk.take();
+        if bucket.has_shrunk.take() {
+            remains.may_change = true;
+            let has_moved = self.progress.moved.get().versions > moved_before;
+            bucket
+                .deleting_passes
+                .update(|count| if has_moved { 0 } else { count + 1 });
+        }
         if remains.may_change {
             return Ok(remains);
         }
-        if remains.missing == 0 && bucket.stage.get() < Some(Stage::Moved) {
+        if remains.missing == 0 {
             self.end_bucket(bucket).await?;
         }
-        if deletes && remains.count == 0 {
-            self.set_stage(bucket, Stage::Emptied, None).await?;
-            self.ledger.forget_keys(bucket.name).await?;
+        let is_emptied = self.args.delete_source && remains.count == 0;
+        if is_emptied || bucket.stage.get() == Some(Stage::Emptied) {
+            self.close(bucket, Stage::Emptied, KeySums::default())
+                .await?;
+        } else if bucket.stage.get() == Some(Stage::Moved) {
+            self.close(bucket, Stage::Closed, std::mem::take(&mut remains.sums))
+                .await?;
         }
         Ok(remains)
-    }
-
-    /// Lets all interfaces use the bucket.
-    pub(super) async fn end_bucket(&self, bucket: &MovingBucket<'a>) -> Result<(), Failure> {
-        let _no_moves = bucket.ending.write().await;
-        // The bucket can be deleted as soon as its phase has changed, which may have been before a crash.
-        let call = minikv_client::ClientCall::new(http::Method::HEAD).bucket(bucket.name);
-        let phase = match self.import.here.send(call).await {
-            Err(failure) if failure.exit == Exit::NotFound => None,
-            found => found.map(|_| Some(MovePhase::Moved))?,
-        };
-        self.set_stage(bucket, Stage::Moved, phase).await
     }
 
     async fn visit_all(
@@ -175,12 +204,14 @@ impl<'a> Mover<'a> {
         remains: &RefCell<Remains>,
     ) -> Result<(), Failure> {
         let listing = BucketListing {
-            // Only the details show locks.
-            with_details: self.args.delete_source && self.may_have_locks(bucket).await?,
+            // They show locks, and save a request for the tags of each version.
+            with_details: true,
             ..self.source_listing(bucket.name)
         };
         let keys = stream::try_unfold(listing.keys(), async |mut keys| {
-            let key = keys.next().await.map_err(at_source)?;
+            let key = keys.next().await;
+            self.confirm_source(bucket).await?;
+            let key = key.map_err(at_source)?;
             match (&key, &keys.cut_after) {
                 (None, Some(last)) => Err(cut_listing(last)),
                 _ => Ok(key.map(|key| (key, keys))),
@@ -194,7 +225,7 @@ impl<'a> Mover<'a> {
             let deletable = visited.try_filter_map(async |key| Ok(key));
             let mut batches = std::pin::pin!(deletable.ready_chunks(WINDOW));
             while let Some(batch) = batches.next().await {
-                let mut keys = Vec::new();
+                let (mut keys, next_at) = (Vec::new(), clock::now() + BATCH_INTERVAL);
                 for key in batch {
                     match key {
                         Ok(key) => keys.push(key),
@@ -210,6 +241,9 @@ impl<'a> Mover<'a> {
                         }
                     }
                     Err(failure) => result = Err(failure),
+                }
+                if (1..WINDOW / 4).contains(&keys.len()) {
+                    clock::sleep_until(next_at).await;
                 }
             }
         };
@@ -245,6 +279,7 @@ impl<'a> Mover<'a> {
                 let remains = &mut *remains.borrow_mut();
                 remains.missing += 1;
                 remains.may_change |= may_pass(&failure);
+                self.progress.is_stalled.set(true);
                 if bucket.last_failure.replace(failure.what.clone()) != failure.what
                     && remains.missing == 1
                 {
@@ -254,14 +289,28 @@ impl<'a> Mover<'a> {
             }
         };
         self.progress.add_passed(&key);
-        if !verified.covers(&key.versions) {
-            keep(
-                "it has versions that minikv did not get, because they were excluded, hidden or written later",
-            );
+        let doubt = if bucket.sums.borrow().has_set_of(&key.name) {
+            Some(
+                "it has versions that minikv did not get, or shares a checksum with a key that has changed in MinIO",
+            )
+        } else {
+            let why = "it has versions that minikv did not get, because they were excluded, hidden or written later";
+            (!verified.covers(&key.versions)).then_some(why)
+        };
+        if let Some(why) = doubt {
+            keep(why);
             remains.borrow_mut().missing += 1;
-        } else if self.args.delete_source && has_compliance_lock(&key) {
+            return None;
+        }
+        remains.borrow_mut().sums.add(&key);
+        if !self.args.delete_source {
+            return None;
+        }
+        if has_compliance_lock(&key) {
             keep("moved, but it has a compliance lock");
-        } else if self.args.delete_source {
+        } else if bucket.deleting_passes.get() >= MAX_DELETING_PASSES {
+            keep("moved, but MinIO still lists it after deleting it");
+        } else {
             return Some(key);
         }
         None
