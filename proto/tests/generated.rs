@@ -47,6 +47,7 @@ fn generated_code_matches_the_proto_files() {
         .btree_map([".minikv.control", ".minikv.snapshot"])
         .type_attribute(".minikv.kv.v1.WatchValuesResponse", "#[non_exhaustive]")
         .type_attribute(".minikv.kv.v1.ValueEvent", "#[non_exhaustive]")
+        .boxed(".minikv.entry.Conditions.request")
         .out_dir(made)
         .compile_fds(descriptors)
         .unwrap();

@@ -181,6 +181,18 @@ await test("editing metadata keeps the content, tags, encryption and other heade
   await sees("The object has changed", dialog);
 });
 
+await test("a key shows its revision and TTL, and editing its metadata keeps the TTL", async () => {
+  const { results } = await api.admin("POST", "/kv/v1/_batch", { do: [{ put: "files/lease", value: "mine", ttl: "3h" }] });
+  await visit("buckets/files/?object=lease");
+  for (const text of [results[0].revision, "3 h left"]) await sees(text, panel);
+  await press("Edit metadata");
+  await submit("Save", { "Content-Language": "de" });
+  await sees("Content-Language", panel);
+  const left = Number((await head("files/lease?x-minikv-details=true"))["x-minikv-ttl-ms"]);
+  assert.ok(left > 2.9 * 3_600_000 && left < 3 * 3_600_000, `${left} ms are left`);
+  await s3("DELETE", "files/lease");
+});
+
 await test("adding a tag keeps one that was added after the page loaded", async () => {
   await visit("buckets/files/?object=notes");
   await fill({ "Tag key": "mine" }, panel);

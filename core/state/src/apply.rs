@@ -6,8 +6,8 @@
 //! Always true:
 //! * The same state and the same entry give the same changes and the same result, byte for byte, on
 //!   every replica.
-//! * A `TryAgain` changes nothing at all. A rejection changes only its session and the stage that
-//!   it claimed.
+//! * A `TryAgain` changes nothing at all. A rejection changes only its session, its receipt and the
+//!   stage that it claimed.
 //! * An entry takes at most `MAX_OPERATIONS` engine operations, besides its writes to the key index
 //!   (but see `transact::MAX_INLINE_PUTS`). Longer work continues in further entries.
 //!
@@ -105,7 +105,10 @@ fn run(applying: &mut ApplyContext, entry: &Entry, body: &Body) -> Result<ApplyR
             CommandAdmission::New(session) => Some((command, session)),
         },
     };
-    let applied = apply_rules(applying, Command::decode(body)).and_then(|done| {
+    let admitted = applying.admit_requests(body);
+    let applied = admitted.and_then(|()| {
+        let done = apply_rules(applying, Command::decode(body))?;
+        applying.keep_success(body, &done)?;
         applying.book()?;
         applying.write_changes()?;
         Ok(done)
@@ -115,6 +118,7 @@ fn run(applying: &mut ApplyContext, entry: &Entry, body: &Body) -> Result<ApplyR
         Err(Stop::Refused(refusal)) => {
             applying.undo();
             end_refused_stages(applying, body)?;
+            applying.keep_failure(body, &refusal)?;
             applying.book()?;
             ApplyResult::Refused(refusal)
         }
@@ -169,6 +173,9 @@ fn apply_released(applying: &mut ApplyContext, body: &Body) -> Result<Done, Stop
         Body::KeepChanges(keep) => applying.keep_changes(keep),
         Body::Renew(renew) => applying.renew(renew),
         Body::TimeOut(out) => applying.time_out(out),
+        // `run` stores the receipt.
+        Body::KeepReceipt(_) => Ok(Done::Nothing),
+        Body::AgeReceipts(age) => applying.age_receipts(age),
         Body::SetFacts(set) => applying.set_facts(set),
 
         Body::Transact(transact) => applying.transact(transact),

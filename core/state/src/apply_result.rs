@@ -268,6 +268,8 @@ fn refusal_to_wire(refusal: &Refusal) -> wire::Refused {
         Refusal::NoSuchTenant => Why::NoSuchTenant(nothing),
         Refusal::NoLock => Why::NoLock(nothing),
         Refusal::LockNeedsVersions => Why::LockNeedsVersions(nothing),
+        Refusal::Repeated => Why::Repeated(nothing),
+        Refusal::ReceiptsFull => Why::ReceiptsFull(nothing),
         // This rejection is decided before a command is proposed, so it is never the result of an
         // entry.
         Refusal::Forbidden => Why::Unsupported(refusal.to_string()),
@@ -295,6 +297,8 @@ fn refusal_of_wire(refused: wire::Refused) -> Result<Refusal, Malformed> {
         Why::NoSuchTenant(_) => Refusal::NoSuchTenant,
         Why::NoLock(_) => Refusal::NoLock,
         Why::LockNeedsVersions(_) => Refusal::LockNeedsVersions,
+        Why::Repeated(_) => Refusal::Repeated,
+        Why::ReceiptsFull(_) => Refusal::ReceiptsFull,
         Why::Unsupported(what) => Refusal::Unsupported(what),
     })
 }

@@ -25,6 +25,7 @@
 //!   version 18  bucket snapshots
 //!   version 19  suspended tenants
 //!   version 20  moves from MinIO
+//!                receipts; renewals in transactions; sequences of writes
 //! ```
 //! This build may write everything up to version 19 from its start, because every store migrates to
 //! that version (`node::migration`).
@@ -34,12 +35,12 @@
 //!
 //! Always true: the version of a cluster only rises, and never above what its nodes can read.
 
-use minikv_proto::row;
+use minikv_proto::{entry as wire, row};
 use minikv_storage::engine::{EngineError, View};
 
 use super::entry::Body;
 use super::write_set::decode;
-use super::{keys, read};
+use super::{keys, read, receipts};
 
 /// See the file header.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -75,6 +76,16 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Body::FreezeVshard(_) | Body::AdoptVshard(_) | Body::DropVshard(_) => {
             ClusterVersion(ClusterVersion::NEWEST.0 + 1)
         }
+        Body::AgeReceipts(_) => ClusterVersion::V20,
+        Body::Commit(commit) if commit.receipt.is_some() => ClusterVersion::V20,
+        Body::Transact(wire::Transact { part: Some(part) })
+        | Body::Prepare(wire::Prepare {
+            part: Some(part), ..
+        })
+        | Body::Pending(wire::Pending {
+            own: Some(part), ..
+        }) if part.is_sequence || !part.renewals.is_empty() => ClusterVersion::V20,
+        _ if !receipts::requests_of(body).is_empty() => ClusterVersion::V20,
         _ => ClusterVersion::OLDEST,
     }
 }
@@ -142,6 +153,7 @@ mod tests {
         90..=92,
         112..=112,
         120..=122,
+        140..=141,
     ];
 
     /// A replica with an older build stops permanently at an unknown kind.

@@ -19,6 +19,7 @@ use prost::Message;
 
 use super::cluster_version::{ClusterVersion, needed_by};
 use super::plain_puts::PlainEntry;
+use super::receipts;
 use super::ttl::ttl_to_wire;
 
 #[derive(Clone, Debug)]
@@ -126,6 +127,7 @@ pub fn conditions(conditions: &Conditions) -> Option<wire::Conditions> {
         if_match_size: conditions.if_match_size,
         if_match_modified_ms: conditions.if_match_modified_ms,
         if_match_seq: conditions.if_match_revision.map(|revision| revision.0),
+        request: (conditions.request.as_deref()).map(|request| receipts::to_wire(request).into()),
     })
 }
 

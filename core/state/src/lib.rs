@@ -51,6 +51,8 @@ mod quorum_recovery;
 pub mod quota_allocation;
 mod quota_share;
 pub mod read;
+pub mod receipts;
+mod renewals;
 pub mod replicas;
 pub mod restored;
 pub mod session;

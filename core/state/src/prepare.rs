@@ -110,6 +110,7 @@ impl ApplyContext<'_> {
                 .collect(),
             close_bucket: part.close_bucket,
             prepared_ms: self.now_ms,
+            renewals: self.plan_renewals(part, &mut answers)?,
         };
         self.ledger.put_row(keys::prepared(txn.id), &prepared)?;
         Ok(answers)
@@ -220,6 +221,9 @@ impl ApplyContext<'_> {
             }
             let row = self.bucket_or_new(bucket)?;
             row.intents = row.intents.saturating_sub(1);
+        }
+        if committed {
+            self.start_timers(&prepared.renewals)?;
         }
         if prepared.close_bucket != 0 {
             self.finish_close(BucketId(prepared.close_bucket), committed)?;

@@ -21,13 +21,21 @@ pub const MAX_ITEMS: usize = 64;
 /// The limit for an entry that has only inline puts. Its operations are cheap, so it may exceed
 /// `MAX_OPERATIONS`.
 pub const MAX_INLINE_PUTS: usize = 192;
+/// The limit for a *sequence*: inline puts and deletes of one key, which are applied in order. They
+/// touch few rows, so a sequence may also exceed `MAX_OPERATIONS`.
+pub const MAX_SEQUENCE: usize = 256;
 
 impl ApplyContext<'_> {
     pub fn transact(&mut self, transact: &wire::Transact) -> Result<Done, Stop> {
         let part = transact.part.as_ref().ok_or(Malformed("no part"))?;
-        let is_long = part.writes.len() > MAX_ITEMS && self.allows_long_entry(part)?;
-        check_part_within(part, if is_long { MAX_INLINE_PUTS } else { MAX_ITEMS })?;
-        self.changes.is_long_entry = is_long;
+        if part.is_sequence {
+            check_sequence(part)?;
+        } else if part.writes.len() > MAX_ITEMS && self.allows_long_entry(part)? {
+            check_part_within(part, MAX_INLINE_PUTS)?;
+        } else {
+            check_part(part)?;
+        }
+        self.changes.is_long_entry = part.writes.len() > MAX_ITEMS;
         if part.close_bucket != 0 {
             return Err(unsupported("deleting a bucket in one group"));
         }
@@ -58,21 +66,16 @@ impl ApplyContext<'_> {
                 }
             });
         }
+        let timers = self.plan_renewals(part, &mut answers)?;
+        self.start_timers(&timers)?;
         Ok(Done::Transacted(answers))
     }
 
     /// Older builds reject a long entry, and must get the same result. None of them can have applied
     /// the entry that began the key index.
     fn allows_long_entry(&mut self, part: &wire::TxnPart) -> Result<bool, Stop> {
-        let is_inline_put = |write: &wire::Write| match &write.kind {
-            Some(wire::write::Kind::Put(put)) => {
-                let kind = put
-                    .content
-                    .as_ref()
-                    .and_then(|content| content.kind.as_ref());
-                !matches!(kind, Some(wire::new_content::Kind::Staged(_)))
-            }
-            _ => false,
+        let is_inline_put = |write: &wire::Write| {
+            matches!(write.kind, Some(wire::write::Kind::Put(_))) && !is_staged(write)
         };
         Ok(part.checks.is_empty()
             && part.writes.iter().all(is_inline_put)
@@ -94,6 +97,26 @@ impl ApplyContext<'_> {
         }
         Ok(())
     }
+}
+
+fn is_staged(write: &wire::Write) -> bool {
+    let Some(wire::write::Kind::Put(put)) = &write.kind else {
+        return false;
+    };
+    let kind = put
+        .content
+        .as_ref()
+        .and_then(|content| content.kind.as_ref());
+    matches!(kind, Some(wire::new_content::Kind::Staged(_)))
+}
+
+fn check_sequence(part: &wire::TxnPart) -> Result<(), Stop> {
+    let writes = &part.writes;
+    let is_valid = |write: &wire::Write| write.target == writes[0].target && !is_staged(write);
+    if !part.checks.is_empty() || writes.len() > MAX_SEQUENCE || !writes.iter().all(is_valid) {
+        return Err(Malformed("sequence of writes").into());
+    }
+    Ok(())
 }
 
 /// Marks an inline content as shared if it is one of several pieces of its entry's payload.

@@ -154,7 +154,7 @@ impl ApplyContext<'_> {
 
     /// The write target for a timer's key, built from the group's own bucket state. That state is
     /// current, because a bucket change is acknowledged only once all groups have it.
-    fn timer_target(&mut self, timer: &row::Timer) -> Result<WriteTarget, Stop> {
+    pub(super) fn timer_target(&mut self, timer: &row::Timer) -> Result<WriteTarget, Stop> {
         let bucket = BucketId(timer.bucket);
         let key: Bytes = timer.key.clone();
         let facts = self.bucket(bucket)?.and_then(|row| row.facts);

@@ -67,6 +67,13 @@ impl ApplyContext<'_> {
             TxnState::Aborted => return Err(Refusal::Aborted.into()),
             TxnState::Committed => {}
             TxnState::Pending => {
+                if let Some(receipt) = &commit.receipt {
+                    // Another attempt may have recorded a failed check since this one was prepared.
+                    if self.has_receipt(receipt)? {
+                        return self.aborted(&wire::Aborted { txn: record.txn });
+                    }
+                    self.keep_receipt(receipt.clone())?;
+                }
                 record.state = row::TxnState::Committed as i32;
                 self.ledger.put_row(key, &record)?;
                 self.finish_part(id, true)?;

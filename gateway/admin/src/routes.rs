@@ -33,7 +33,7 @@ use super::actions::Permission::{
     self, AccessKeys, AnyKey, Bucket, Invite, Metrics, Policy, Public, Root,
 };
 use super::into_route::IntoRoute;
-use super::openapi::headers::{OF_READS, OF_VALUES, OF_WRITES};
+use super::openapi::headers::{OF_DOCUMENTS, OF_READS, OF_VALUES, OF_WRITES};
 use super::openapi::{Operation, operation};
 use super::paths::{
     BUCKET_ACCESS, DRIVES, GROUPS, KEYS, OPENAPI, POLICIES, SESSIONS, TENANTS, USERS,
@@ -100,10 +100,11 @@ pub static ROUTES: &[Route] = routes! {
     POST "/kv/v1/_txn" => kv::handlers::TRANSACT, Bucket, All,
         operation("transactKeys", "Write multiple keys atomically if all checks pass")
             .body::<kv::transact::Transaction>().answers::<kv::transact::Results>()
-            .or(&[404, 412, 413, 507]);
+            .headers(OF_DOCUMENTS).or(&[404, 412, 413, 422, 501, 507]);
     POST "/kv/v1/_batch" => kv::handlers::BATCH, Bucket, All,
         operation("writeKeys", "Write multiple keys independently")
-            .body::<kv::transact::Batch>().answers::<kv::transact::Results>().or(&[413]);
+            .body::<kv::transact::Batch>().answers::<kv::transact::Results>()
+            .headers(OF_DOCUMENTS).or(&[413, 422, 501]);
     GET "/kv/v1/{bucket}" => kv::handlers::RANGE, Bucket, All,
         operation("rangeKeys",
             "List the keys of a bucket in sorted order, or stream changes with `watch`")
@@ -116,13 +117,13 @@ pub static ROUTES: &[Route] = routes! {
     PUT "/kv/v1/{bucket}/{*key}" => kv::handlers::PUT, Bucket, All,
         operation("putKey", "Write a key")
             .query::<kv::TtlParameters>().answers::<kv::Written>().headers(OF_WRITES).takes_bytes()
-            .or(&[404, 412, 413, 507]);
+            .or(&[404, 412, 413, 422, 501, 507]);
     PATCH "/kv/v1/{bucket}/{*key}" => kv::handlers::RENEW, Bucket, All,
         operation("renewKey", "Reset the time to live of a key without changing its revision")
             .query::<kv::TtlParameters>().needs(&["ttl"]).answers::<kv::Written>().headers(OF_WRITES)
-            .or(&[404, 412]);
+            .or(&[404, 412, 422, 501]);
     DELETE "/kv/v1/{bucket}/{*key}" => kv::handlers::DELETE, Bucket, All,
-        operation("deleteKey", "Delete a key").headers(OF_WRITES).done(&[204]).or(&[404, 412]);
+        operation("deleteKey", "Delete a key").headers(OF_WRITES).done(&[204]).or(&[404, 412, 422, 501]);
 
     GET OPENAPI => serve_openapi, AnyKey, All,
         operation("openapi", "Get this document").answers::<Value>().accepts_basic();

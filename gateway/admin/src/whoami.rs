@@ -2,6 +2,7 @@
 
 use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::object::dates;
+use minikv_service::kv;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,9 @@ pub struct OwnIdentity {
     pub restricted: bool,
     pub expires: Option<String>,
     pub server_version: String,
+    /// Whether the cluster version is high enough for `Idempotency-Key`.
+    #[serde(default)]
+    pub idempotency_keys: bool,
 }
 
 pub async fn show(by: AdminContext) -> Answer<OwnIdentity> {
@@ -48,5 +52,6 @@ pub async fn show(by: AdminContext) -> Answer<OwnIdentity> {
             .is_some_and(|user| user.narrowed_by.is_some()),
         expires: who.ends_ms().map(dates::rfc3339),
         server_version: env!("CARGO_PKG_VERSION").to_owned(),
+        idempotency_keys: kv::has_idempotency_keys(&by.state.operations),
     }))
 }

@@ -27,7 +27,7 @@ pub struct ClientCall {
     content: CallBody,
     progress: Option<ProgressCallback>,
     bandwidth: Option<Arc<Bandwidth>>,
-    repeatable: bool,
+    pub(crate) repeatable: bool,
     service: &'static str,
 }
 

@@ -34,6 +34,7 @@ pub mod pages;
 pub mod port_pair;
 pub mod presence;
 pub mod profile;
+mod repeatable;
 pub mod restore_errors;
 pub mod runtime;
 pub mod same_store;

@@ -317,7 +317,8 @@ export async function uploadSize(bucket, { key, id }, signal) {
  * @param {string} [version]
  */
 export async function readHead(bucket, key, version) {
-  const query = versionQuery(version);
+  // The details are the revision and the TTL.
+  const query = { ...versionQuery(version), "x-minikv-details": "true" };
   const request = await s3({ method: "HEAD", bucket, key, query, as: "arraybuffer" }).catch((error) => {
     // The response to a HEAD has no error document.
     if (error.status === 400) error.message = "The server rejected the request. The object may be encrypted with a customer-provided key (SSE-C), which the console does not support.";

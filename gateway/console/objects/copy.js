@@ -33,7 +33,7 @@ export const USER_PREFIX = "x-amz-meta-";
 export const SYSTEM_HEADERS = ["Content-Type", "Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language", "Expires"];
 
 /** Larger objects must be copied in parts. */
-const COPY_LIMIT = 5 * 2 ** 30;
+export const COPY_LIMIT = 5 * 2 ** 30;
 const PART_SIZE = 256 << 20;
 const KEPT_CONFLICTS = 10_000;
 const AT_ONCE = 6;
@@ -57,7 +57,7 @@ export function isMetadata(name) {
 /**
  * @param {ObjectName} source
  * @param {Record<string, string>} head the source's headers. The copy fails if the source no longer has this ETag.
- * @param {ObjectName} destination
+ * @param {ObjectName & { query?: Record<string, string> }} destination only a copy in one request takes a query
  * @param {Record<string, string>} [extraHeaders]
  * @param {AbortSignal} [signal] stops a copy in parts
  */

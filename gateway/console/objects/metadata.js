@@ -5,12 +5,13 @@ import { Form } from "../lib/dialogs.js";
 import { PairsField, TextField, readPairs } from "../lib/fields.js";
 import { readHead } from "../lib/s3.js";
 import { Properties, tell } from "../lib/ui.js";
-import { SYSTEM_HEADERS, USER_PREFIX, copyObject, isMetadata, isPreconditionFailure, pickHeaders } from "./copy.js";
+import { COPY_LIMIT, SYSTEM_HEADERS, USER_PREFIX, copyObject, isMetadata, isPreconditionFailure, pickHeaders } from "./copy.js";
 import { decodeMetadata, encodeMetadata, headerToText, textToHeader } from "./encoding.js";
 import { lockState } from "./lock.js";
 
 /** @typedef {{ bucket: string, name: string, head: Record<string, string>, changed: () => void }} Props */
 
+const TTL = "x-minikv-ttl-ms";
 const CHANGED = "The object has changed since you opened it. Open it again to edit its metadata.";
 
 /** @param {Record<string, string>} head */
@@ -46,7 +47,10 @@ function Editor({ bucket, name, head, changed, close }) {
       if (header in headers) throw new Error(`The key "${Key}" appears twice.`);
       headers[header] = encodeMetadata(Value);
     }
-    await copyObject({ bucket, key: name }, current, { bucket, key: name }, headers).catch((error) => {
+    const ttl = current[TTL];
+    if (ttl && Number(current["content-length"]) > COPY_LIMIT) throw new Error("An object over 5 GiB would lose its TTL. Remove the TTL to edit the metadata.");
+    const query = ttl ? { [TTL]: String(Math.max(1, Number(ttl))) } : undefined;
+    await copyObject({ bucket, key: name }, current, { bucket, key: name, query }, headers).catch((error) => {
       throw isPreconditionFailure(error) ? new Error(CHANGED) : error;
     });
     tell("Saved the metadata.");
@@ -56,7 +60,7 @@ function Editor({ bucket, name, head, changed, close }) {
   return html`<${Form} title="Edit metadata" action="Save" wide close=${close} send=${send}>
     <div class="columns">${SYSTEM_HEADERS.map((header, at) => html`<${TextField} key=${header} label=${header} name=${header} value=${headerToText(stored(header))} autofocus=${at === 0} />`)}</div>
     <${PairsField} label="User-defined metadata" add="Add metadata" pairs=${userMetadata(head)} />
-    <p class="soft">Saving replaces the object with a copy that has a new modification time. An object ACL or TTL is not carried over.</p>
+    <p class="soft">Saving replaces the object with a copy that has a new modification time and revision. It keeps the remaining TTL, but not an object ACL.</p>
   <//>`;
 }
 

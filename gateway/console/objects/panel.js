@@ -1,7 +1,7 @@
 // The side panel for one object: preview, properties, tags, versions and actions.
 
 import { html, useEffect, useState } from "../vendor/htm-preact.js";
-import { baseName, bytes, exactTime, visible, withoutTenant } from "../lib/format.js";
+import { baseName, bytes, duration, exactTime, visible, withoutTenant } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { link } from "../lib/route.js";
 import { downloadObject, readHead, sign, versionQuery } from "../lib/s3.js";
@@ -22,6 +22,8 @@ function Facts({ head }) {
     ["Size", bytes(Number(head["content-length"] ?? 0))],
     ["Last modified", head["last-modified"] && exactTime(head["last-modified"])],
     ["ETag", head.etag?.replaceAll('"', "")],
+    ["Revision", head["x-minikv-revision"]],
+    ["TTL", head["x-minikv-ttl-ms"] && `${duration(Number(head["x-minikv-ttl-ms"]) / 1000)} left`],
     ["Encryption", head["x-amz-server-side-encryption"]],
     ["Version ID", head["x-amz-version-id"]],
     ["Storage class", head["x-amz-storage-class"]],

@@ -15,6 +15,13 @@ pub struct Why {
     /// For a failed condition: the key's current revision, or null if the key does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<Option<String>>,
+    /// For a failed condition of a write: that revision's value, if it is UTF-8, has at most 4 KiB,
+    /// and the caller may read it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// Like `value`, in base64, if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value64: Option<String>,
     /// The item in the document that caused the error, such as `if[0]`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,

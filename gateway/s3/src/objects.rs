@@ -1,5 +1,7 @@
 //! Object operations.
 
+use std::time::Duration;
+
 use futures::{StreamExt, stream};
 use http::header::{CACHE_CONTROL, EXPIRES};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -12,6 +14,7 @@ use minikv_model::object::record::{ContentHeaders, ObjectRecord};
 use minikv_model::object::replica::MARKER_HEADER;
 use minikv_model::object::requester::WriteMethod;
 use minikv_service::kv::headers::{DETAILS, REVISION, S3_URL, TTL};
+use minikv_service::kv::ttl_of_ms;
 use minikv_service::ops::{self, OpContext, VersionReply};
 use minikv_service::store::Conditions;
 use minikv_service::tenancy::bucket::BucketRef;
@@ -172,7 +175,7 @@ pub async fn head_object(
         input.version_id,
         input.part_number,
     )?;
-    if call.header(DETAILS).is_some() {
+    if call.header(DETAILS).is_some() || call.parameter(DETAILS).is_some() {
         return Box::pin(head_with_details(ctx, call, request)).await;
     }
     let found = ops::head_version(ctx, &call.caller, request).await;
@@ -395,6 +398,12 @@ pub fn source(call: &S3Call) -> Result<ops::CopySource, WireError> {
     })
 }
 
+/// The TTL is a query parameter, because a presigned URL does not protect unsigned headers.
+fn ttl_of_copy(text: &str) -> Result<Duration, WireError> {
+    let ttl = text.parse().ok().and_then(|ms| ttl_of_ms(ms).ok());
+    ttl.ok_or_else(|| WireError::invalid(format!("{TTL} must be between 1 ms and 100 years")))
+}
+
 pub async fn copy_object(
     ctx: &OpContext,
     call: &S3Call,
@@ -417,6 +426,7 @@ pub async fn copy_object(
         encryption: encryption::asked(call)?,
         algorithm: headers::algorithm(call),
         conditions: conditions::for_write(call)?,
+        ttl: call.parameter(TTL).map(ttl_of_copy).transpose()?,
     };
     let copied = ops::copy_object(ctx, &call.caller, request).await?;
     let reply = &copied.reply;

@@ -70,7 +70,7 @@ async fn key_is_the_same_over_grpc_and_http() {
     let client = &world.client;
     let none = read(client, "kv/a").await.unwrap_err();
     assert_eq!(none.code(), Code::NotFound);
-    assert_eq!(told(&none, "minikv-code").unwrap(), "NoSuchBucket");
+    assert_eq!(told(&none, "minikv-code").unwrap(), "NoSuchKey");
 
     let asked = PutRequest {
         content_type: "text/x".to_owned(),
@@ -384,4 +384,58 @@ async fn every_call_follows_the_suspension_of_the_bucket_owner() {
         };
         assert!(end.message().contains("is suspended"), "{end:?}");
     }
+}
+
+#[tokio::test]
+async fn repeat_returns_the_first_result_and_a_failed_condition_the_value() {
+    let world = World::start(&[]).await;
+    let secret = basic(&world.root);
+    let once = |key| {
+        let metadata = [("authorization", &*secret), ("idempotency-key", key)];
+        world.client.with_metadata(&metadata)
+    };
+    let first: PutResponse = once("1").call("Put", put("kv/a", "first")).await.unwrap();
+    let later: PutResponse = once("2")
+        .call("Put", put("kv/a", vec![0xff]))
+        .await
+        .unwrap();
+    let repeat: PutResponse = once("1").call("Put", put("kv/a", "first")).await.unwrap();
+    assert_eq!(repeat, first);
+    let other = once("1")
+        .call::<PutResponse>("Put", put("kv/a", "other"))
+        .await
+        .unwrap_err();
+    assert_eq!(other.code(), Code::InvalidArgument);
+    assert_eq!(told(&other, "minikv-code").unwrap(), "IdempotencyKeyReused");
+
+    let stale = PutRequest {
+        condition: must(Must::HaveRevision(first.revision)),
+        ..put("kv/a", "stale")
+    };
+    let failed = world
+        .client
+        .call::<PutResponse>("Put", stale)
+        .await
+        .unwrap_err();
+    let value = failed.metadata().get_bin("minikv-value-bin").unwrap();
+    assert_eq!(value.to_bytes().unwrap(), [0xff][..]);
+
+    let renewal = Change::Renew(RenewRequest {
+        key: "kv/a".to_owned(),
+        lasts: Some(Lasts::TtlMs(60_000)),
+        condition: None,
+    });
+    let renew = TransactRequest {
+        checks: Vec::new(),
+        writes: vec![Write {
+            change: Some(renewal),
+        }],
+    };
+    let renewed: TransactResponse = once("3").call("Transact", renew).await.unwrap();
+    assert_eq!(renewed.revisions, [later.revision]);
+    assert!(
+        world
+            .http("HEAD", "/kv/v1/kv/a", b"")
+            .contains("x-minikv-ttl-ms")
+    );
 }

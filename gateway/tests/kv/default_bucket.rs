@@ -1,5 +1,7 @@
 //! Where keys without a bucket name are stored when several tenants share a server.
 
+use serde_json::json;
+
 use super::process::{fails, ok};
 use super::signed::Key;
 use super::{World, ask, basic};
@@ -129,4 +131,38 @@ fn config_file_user_in_the_default_tenant_has_a_separate_default_bucket() {
     assert!(put(&world, &ann, &["mine"]).starts_with("kv-000000000001-"));
     assert_eq!(put(&world, &world.root, &["secret"]), "kv");
     assert_eq!(ok(world.dir(), &with_key(&ann, &["get", "mine"])), "1");
+}
+
+#[test]
+fn default_bucket_is_empty_before_its_first_write() {
+    let world = World::start(&[]);
+    world.put("/kv/v1/demo/cfg/other", "1");
+    let page = world.get("/kv/v1/kv?prefix=cfg/&values=1").json();
+    assert_eq!(page["items"], json!([]), "{page}");
+    let keys = json!({"keys": ["kv/cfg/a", "demo/cfg/other", "kv/cfg/b"]});
+    let items = world.call("_get", &[], &keys).json()["items"].take();
+    assert_eq!(items[0], json!({"key": "kv/cfg/a", "present": false}));
+    assert_eq!(
+        (&items[1]["value"], &items[2]["present"]),
+        (&json!("1"), &json!(false))
+    );
+    let watch = |token: &str| world.watch(&format!("kv?prefix=cfg/&values=1&watch={token}"));
+    let listed = page["watch"].as_str().unwrap();
+    let early = [watch(listed), watch("now")];
+    world.put("/kv/v1/demo/cfg/other", "2");
+    assert_eq!(
+        world.s3("HEAD", "/kv", b"").0,
+        404,
+        "a read creates nothing"
+    );
+
+    let revision = world.put("/kv/v1/kv/cfg/a", "first");
+    for mut stream in early.into_iter().chain([watch(listed)]) {
+        let event = &stream.events(1)[0];
+        assert_eq!(
+            (&event["revision"], &event["value"]),
+            (&json!(revision), &json!("first"))
+        );
+    }
+    assert_eq!(world.get("/kv/v1/other").code(), "NoSuchBucket");
 }

@@ -11,7 +11,7 @@ use super::{World, ask, basic};
 fn first_key_creates_its_bucket_and_is_an_s3_object() {
     let world = World::start(&[]);
     let none = world.get("/kv/v1/kv/a");
-    assert_eq!((none.status, &*none.code()), (404, "NoSuchBucket"));
+    assert_eq!((none.status, &*none.code()), (404, "NoSuchKey"));
     let json = [("content-type", "application/json")];
     let put = world.ask("PUT", "/kv/v1/kv/a", &json, b"{}");
     assert_eq!(put.status, 200, "{}", put.body);

@@ -4,11 +4,14 @@ use crate::process;
 use crate::process::signed;
 
 mod access;
+mod batch_costs;
 mod default_bucket;
 mod keys;
 mod manual;
 mod metadata;
 mod ranges;
+mod renewals;
+mod repeats;
 mod transactions;
 mod watch;
 mod watch_values;
@@ -109,6 +112,12 @@ impl World {
         assert_eq!(answer.status, 200, "{}", answer.body);
         assert_eq!(answer.json()["revision"], answer.revision());
         answer.revision()
+    }
+
+    /// Sends the document of `_txn`, `_batch` or `_get`.
+    fn call(&self, call: &str, headers: &[(&str, &str)], document: &Value) -> Answer {
+        let path = format!("/kv/v1/{call}");
+        self.ask("POST", &path, headers, document.to_string().as_bytes())
     }
 
     /// The S3 port, with the root key.

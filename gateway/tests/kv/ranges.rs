@@ -125,3 +125,10 @@ fn bucket_may_be_followed_by_a_slash() {
         assert_eq!(world.ask(method, "/kv/v1/kv/", &[], b"").status, 405);
     }
 }
+
+#[test]
+fn error_for_a_delimiter_says_how_to_list_folders() {
+    let refused = World::start(&[]).get("/kv/v1/demo?delimiter=/").json();
+    let fix = refused["error"]["fix"].as_str().unwrap();
+    assert!(fix.contains("ListObjectsV2"), "{fix}");
+}

@@ -22,7 +22,7 @@ pub struct Entry {
     pub payload_len: u32,
     #[prost(
         oneof = "entry::Body",
-        tags = "10, 11, 12, 13, 14, 20, 21, 22, 23, 24, 25, 26, 27, 29, 30, 31, 32, 33, 34, 40, 41, 45, 46, 47, 48, 49, 50, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 75, 80, 82, 84, 90, 91, 92, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109, 110, 111, 112, 120, 121, 122"
+        tags = "10, 11, 12, 13, 14, 20, 21, 22, 23, 24, 25, 26, 27, 29, 30, 31, 32, 33, 34, 40, 41, 45, 46, 47, 48, 49, 50, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 75, 80, 82, 84, 90, 91, 92, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109, 110, 111, 112, 120, 121, 122, 140, 141"
     )]
     pub body: ::core::option::Option<entry::Body>,
 }
@@ -152,6 +152,10 @@ pub mod entry {
         ReleaseSuperseded(super::ReleaseSuperseded),
         #[prost(message, tag = "122")]
         PurgeFragments(super::PurgeFragments),
+        #[prost(message, tag = "140")]
+        KeepReceipt(super::super::row::Receipt),
+        #[prost(message, tag = "141")]
+        AgeReceipts(super::AgeReceipts),
     }
 }
 /// Identifies a command, so that it is applied once.
@@ -260,6 +264,10 @@ pub struct Conditions {
     /// The sequence that the version must have.
     #[prost(uint64, optional, tag = "5")]
     pub if_match_seq: ::core::option::Option<u64>,
+    /// This request must have no receipt yet, and gets one. Only in `Put`, `Delete` and `Renew`. Needs
+    /// cluster version 20.
+    #[prost(message, optional, boxed, tag = "140")]
+    pub request: ::core::option::Option<::prost::alloc::boxed::Box<super::row::Receipt>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewVersion {
@@ -647,6 +655,13 @@ pub struct TimeOut {
     #[prost(message, repeated, tag = "1")]
     pub timers: ::prost::alloc::vec::Vec<super::row::TimerName>,
 }
+/// Advances `Receipts.minute` if it has this value, and deletes some expired receipts. Needs cluster
+/// version 20.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AgeReceipts {
+    #[prost(uint64, tag = "1")]
+    pub minute: u64,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetFacts {
     #[prost(message, optional, tag = "1")]
@@ -701,6 +716,17 @@ pub struct TxnPart {
     /// Open uploads are aborted with the bucket. If unset, any open upload blocks the deletion.
     #[prost(bool, tag = "4")]
     pub close_with_uploads: bool,
+    /// As in `Conditions`: one for the whole transaction, or one for each write of a `Transact`. This
+    /// and the next two fields need cluster version 20.
+    #[prost(message, repeated, tag = "140")]
+    pub requests: ::prost::alloc::vec::Vec<super::row::Receipt>,
+    /// Each renews a key that the part checks and does not write. Their results follow those of the
+    /// writes. `conditions` and `seq` are not used.
+    #[prost(message, repeated, tag = "141")]
+    pub renewals: ::prost::alloc::vec::Vec<Renew>,
+    /// A key may be written several times. Only in a `Transact`.
+    #[prost(bool, tag = "142")]
+    pub is_sequence: bool,
 }
 /// A transaction within one group, in one phase.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -729,10 +755,14 @@ pub struct Prepare {
     pub part: ::core::option::Option<TxnPart>,
 }
 /// Decides to commit, in the coordinator's group.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Commit {
     #[prost(message, optional, tag = "1")]
     pub txn: ::core::option::Option<super::row::TxnName>,
+    /// Stored with the decision. If its request already has one, the transaction is aborted instead.
+    /// Needs cluster version 20.
+    #[prost(message, optional, tag = "140")]
+    pub receipt: ::core::option::Option<super::row::Receipt>,
 }
 /// Decides to abort, in the coordinator's group. Any node may propose it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1331,7 +1361,7 @@ pub struct Transacted {
 pub struct Refused {
     #[prost(
         oneof = "refused::Why",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 140, 141"
     )]
     pub why: ::core::option::Option<refused::Why>,
 }
@@ -1377,6 +1407,12 @@ pub mod refused {
         /// Object lock needs versioning to be enabled.
         #[prost(message, tag = "17")]
         LockNeedsVersions(super::Nothing),
+        /// The request already has a receipt.
+        #[prost(message, tag = "140")]
+        Repeated(super::Nothing),
+        /// There is no space for another receipt of this tenant.
+        #[prost(message, tag = "141")]
+        ReceiptsFull(super::Nothing),
     }
 }
 /// The account, and the quota that the entry would consume.

@@ -167,7 +167,7 @@ pub struct DeleteResponse {
 /// One write in a batch or transaction.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Write {
-    #[prost(oneof = "write::Change", tags = "1, 2")]
+    #[prost(oneof = "write::Change", tags = "1, 2, 3")]
     pub change: ::core::option::Option<write::Change>,
 }
 /// Nested message and enum types in `Write`.
@@ -196,6 +196,9 @@ pub mod write {
         Put(Put),
         #[prost(message, tag = "2")]
         Delete(Delete),
+        /// Must have no `condition`; a transaction has checks instead.
+        #[prost(message, tag = "3")]
+        Renew(super::RenewRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -795,6 +795,42 @@ pub struct Prepared {
     pub close_bucket: u64,
     #[prost(uint64, tag = "4")]
     pub prepared_ms: u64,
+    /// The TTLs that a commit sets. `set_ms` is not used.
+    #[prost(message, repeated, tag = "140")]
+    pub renewals: ::prost::alloc::vec::Vec<Timer>,
+}
+/// Row `receipt`: the result of a request with an idempotency key. In an entry that does not know
+/// the result yet, only the first three fields are set.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Receipt {
+    /// 16 bytes. Empty in the row, whose key has them.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    /// The tenant whose share of the space it takes.
+    #[prost(uint64, tag = "2")]
+    pub tenant: u64,
+    /// A hash of what was requested.
+    #[prost(fixed64, tag = "3")]
+    pub fingerprint: u64,
+    /// One for each write. 0 is a delete that created no delete marker.
+    #[prost(uint64, repeated, tag = "4")]
+    pub revisions: ::prost::alloc::vec::Vec<u64>,
+    /// The check that failed. 0 if the request has one key.
+    #[prost(uint32, optional, tag = "5")]
+    pub failed: ::core::option::Option<u32>,
+}
+/// Row `receipts`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Receipts {
+    /// Advances by one, at most once a minute, while the group has receipts.
+    #[prost(uint64, tag = "1")]
+    pub minute: u64,
+    /// The size of all receipts, with their keys.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// No receipt is left before this row key.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub swept: ::prost::bytes::Bytes,
 }
 /// Row `cluster`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -53,6 +53,12 @@ pub enum Refusal {
     /// write to it.
     #[error("access denied after a change to the bucket")]
     Forbidden,
+    /// An earlier attempt of this `IdempotentRequest` has left a receipt.
+    #[error("the request was already answered")]
+    Repeated,
+    /// The tenant's share of the space for receipts is used up until some of them expire.
+    #[error("too many idempotency keys are in use")]
+    ReceiptsFull,
     /// This build does not have the feature.
     #[error("not supported: {0}")]
     Unsupported(String),

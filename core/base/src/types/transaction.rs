@@ -1,5 +1,7 @@
 //! Transactions over several keys: checks and writes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::bucket::Bucket;
@@ -26,7 +28,7 @@ pub enum KeyCondition {
 
 pub struct TransactWrite {
     pub bucket: Bucket,
-    /// At most one write for each key.
+    /// At most one write for each key, unless all writes have the same key.
     pub key: Bytes,
     pub change: TransactChange,
 }
@@ -39,4 +41,6 @@ pub enum TransactChange {
     Put(NewVersion, NewContent),
     /// Deletes the current version, or creates a delete marker if the bucket has versioning.
     Delete,
+    /// Restarts the TTL, or removes it. Requires cluster version 20.
+    Renew(Option<Duration>),
 }

@@ -28,6 +28,19 @@ pub struct Conditions {
     /// The object must have this revision. If there is no object, the result is `NoSuchKey`.
     /// Requires cluster version 5.
     pub if_match_revision: Option<Revision>,
+    /// This request must have no receipt yet, and gets one. Requires cluster version 20.
+    pub request: Option<Box<super::IdempotentRequest>>,
+}
+
+impl Conditions {
+    /// Whether the write is the same for every state of its key.
+    pub fn ignore_key(&self) -> bool {
+        let only_request = Conditions {
+            request: self.request.clone(),
+            ..Conditions::default()
+        };
+        *self == only_request
+    }
 }
 
 /// A version to be written. The core reads only ETag, size, lock and time to live.

@@ -182,6 +182,7 @@ impl Creation {
         .await?;
         let commit = Body::Commit(wire::Commit {
             txn: Some(txn_name(self.txn.id)),
+            receipt: None,
         });
         match self.router.directory()?.propose(commit, &[], KIND).await? {
             ApplyResult::Done(Done::Txn(TxnState::Committed)) => Ok(()),

@@ -43,6 +43,8 @@ struct Inner {
     sessions: BTreeMap<u64, (u64, Instant)>,
     /// Undecided transactions, and when they were first seen.
     undecided: BTreeMap<TxnId, Instant>,
+    /// The minute of the group's receipts, and when it was first seen. It holds in any term.
+    receipt_minute: Option<(u64, Instant)>,
     /// Times in this term, with the applied index at each of them. Oldest first.
     applied_at: VecDeque<(Instant, u64)>,
     /// Stages that a request of this process is writing, and whether they were abandoned in the
@@ -98,6 +100,7 @@ impl LeaderMemory {
                 remote_pins: RemotePins::default(),
                 sessions: BTreeMap::new(),
                 undecided: BTreeMap::new(),
+                receipt_minute: None,
                 applied_at: VecDeque::new(),
                 writers: BTreeMap::new(),
                 knows_waiting_groups: false,
@@ -194,6 +197,13 @@ impl LeaderMemory {
             .iter()
             .map(|id| now.since(since(id)) >= age)
             .collect()
+    }
+
+    /// How long this process has known that the group's receipts are in this minute.
+    pub(crate) fn receipt_minute_age(&self, minute: u64) -> Duration {
+        let seen = &mut self.inner.lock().receipt_minute;
+        seen.take_if(|(known, _)| *known != minute);
+        seen.get_or_insert((minute, clock::now())).1.elapsed()
     }
 
     /// The index up to which everything was applied at least `age` ago, as observed by this leader.

@@ -26,6 +26,7 @@ mod objects;
 mod plan;
 mod quota;
 mod read_fence;
+mod receipts;
 mod renew;
 mod small_values;
 pub mod snapshots;
@@ -49,9 +50,10 @@ use minikv_base::jobs::Jobs;
 use minikv_base::types::preserved::Preserved;
 pub use minikv_base::types::*;
 pub use minikv_proto::rates::TenantRates;
-pub use minikv_state::cluster_version::POLICY_DIALECTS;
+pub use minikv_state::cluster_version::{ClusterVersion, POLICY_DIALECTS};
 pub use minikv_state::identity::{EXTERNAL_USER_ROWS, SESSION_ROWS, SUSPENSION_ROWS};
 use minikv_state::read;
+pub use minikv_state::transact::MAX_SEQUENCE;
 pub use minikv_storage::engine::EngineError;
 pub use small_values::SmallPut;
 pub use stage::StageWriter;
@@ -89,6 +91,7 @@ pub struct Kv {
     /// Set if the versions that this handle writes are imported.
     preserved: Option<Arc<Preserved>>,
     is_throttled: Option<ThrottleCheck>,
+    request: Option<Box<IdempotentRequest>>,
 }
 
 /// Decides whether a write is still allowed after the bucket's state has changed.
@@ -113,6 +116,7 @@ impl Kv {
             origin: Bytes::new(),
             preserved: None,
             is_throttled: None,
+            request: None,
         }
     }
 
@@ -126,6 +130,7 @@ impl Kv {
             origin: self.origin.clone(),
             preserved: self.preserved.clone(),
             is_throttled: self.is_throttled.clone(),
+            request: self.request.clone(),
         }
     }
 

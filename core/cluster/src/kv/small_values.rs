@@ -22,7 +22,7 @@ use super::Kv;
 use crate::chunk::{fetch, get};
 use crate::group::Group;
 use crate::shard::put_queue::QueuedPut;
-use crate::shard::shared_entry::{MAX_SHARED_VALUE_BYTES, SharedEntry, written};
+use crate::shard::shared_entry::{MAX_SHARED_VALUE_BYTES, SharedEntry, max_shared_value, written};
 
 const CONCURRENT_READS: usize = 16;
 
@@ -39,7 +39,7 @@ type Piece = (usize, u32, u32, u64);
 impl Kv {
     /// The longest value that shares an entry with others.
     pub fn small_value_limit(&self) -> usize {
-        MAX_SHARED_VALUE_BYTES.min(self.inner.inline_bytes)
+        max_shared_value(self.router().drives.exist()).min(self.inner.inline_bytes)
     }
 
     /// Shares a round with concurrent puts, if there are any.
@@ -84,8 +84,9 @@ impl Kv {
         puts: &[SmallPut],
     ) -> Vec<Option<Result<Written, KvError>>> {
         let mut routed = Vec::with_capacity(puts.len());
+        let limit = self.small_value_limit();
         for (at, put) in puts.iter().enumerate() {
-            if put.value.len() <= self.small_value_limit()
+            if put.value.len() <= limit
                 && put.new.ttl.is_none()
                 && let Ok(route) = self.router().route(bucket.id, &put.key)
             {

@@ -52,7 +52,8 @@ impl StageRequest {
         StageRequest {
             key,
             declared,
-            conditions: entry::conditions(conditions),
+            // An early rejection would leave no receipt.
+            conditions: entry::conditions(conditions).filter(|all| all.request.is_none()),
             upload: Bytes::new(),
             is_direct: false,
         }

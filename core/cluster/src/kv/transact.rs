@@ -15,13 +15,14 @@ use bytes::Bytes;
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{BucketId, GroupId, StageId, VShard};
 use minikv_base::types::{
-    Bucket, Check, KeyCondition, KvError, NewVersion, Refusal, TransactChange, TransactWrite,
-    Written,
+    Bucket, Check, IdempotentRequest, KeyCondition, KvError, NewVersion, Refusal, TransactChange,
+    TransactWrite, Written,
 };
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::{self, Body};
-use minikv_state::read;
+use minikv_state::ttl::ttl_to_wire;
+use minikv_state::{read, receipts};
 use parking_lot::Mutex;
 
 use super::Kv;
@@ -40,7 +41,8 @@ pub const MAX_INLINE_TOGETHER: usize = 768 << 10;
 /// seconds in total.
 const MAX_LOOKS_AT_A_STAGE: u32 = 12;
 
-/// Each group's checks and writes, as indexes into the request.
+/// Each group's checks and writes, as indexes into the request. As in the group's results, renewals
+/// follow the other writes.
 #[derive(Default)]
 struct ByGroup {
     checks: BTreeMap<GroupId, Vec<usize>>,
@@ -62,8 +64,10 @@ struct Planner<'a> {
 struct Write {
     bucket: BucketId,
     key: Bytes,
-    /// The version and content to write, or `None` for a delete.
+    /// The version and content to write, or `None` for a delete or a renewal.
     put: Option<(NewVersion, Mutex<ContentClaim>)>,
+    /// The TTL of a renewal, as in an entry.
+    renewal_ms: Option<u64>,
 }
 
 impl Kv {
@@ -71,16 +75,29 @@ impl Kv {
     /// the same order, with `None` for a delete that created no delete marker. Uses two-phase
     /// commit across groups.
     ///
-    /// `Refused(CheckFailed)` identifies the failed check. `Refused(Unsupported)`: inline data
+    /// Up to `MAX_SEQUENCE` inline puts and deletes may all have the same key, if there are no
+    /// checks. They are applied in order, which requires cluster version 20.
+    ///
+    /// `Refused(CheckFailed)` identifies the failed check. After `checks`, each renewal has one,
+    /// which requires its key to exist. `Refused(Unsupported)`: inline data
     /// exceeds `inline_limit` for one value or `MAX_INLINE_TOGETHER` in total, or the transaction
     /// does not fit in an entry.
     pub async fn transact(
         &self,
-        checks: Vec<Check>,
+        mut checks: Vec<Check>,
         writes: Vec<TransactWrite>,
     ) -> Result<Vec<Option<Written>>, KvError> {
         if checks.is_empty() && writes.is_empty() {
             return Ok(Vec::new());
+        }
+        for write in &writes {
+            if let TransactChange::Renew(_) = write.change {
+                checks.push(Check {
+                    bucket: write.bucket.clone(),
+                    key: write.key.clone(),
+                    must: KeyCondition::BePresent,
+                });
+            }
         }
         let buckets = checks.iter().map(|check| &check.bucket);
         let buckets = buckets.chain(writes.iter().map(|write| &write.bucket));
@@ -103,8 +120,12 @@ impl Write {
         Write {
             bucket: write.bucket.id,
             key: write.key,
+            renewal_ms: match write.change {
+                TransactChange::Renew(ttl) => Some(ttl_to_wire(ttl)),
+                _ => None,
+            },
             put: match write.change {
-                TransactChange::Delete => None,
+                TransactChange::Delete | TransactChange::Renew(_) => None,
                 TransactChange::Put(version, content) => {
                     Some((version, Mutex::new(ContentClaim::of(content))))
                 }
@@ -119,10 +140,16 @@ impl Planner<'_> {
         let by_group = self.by_group()?;
         let groups = by_group.writes.keys().chain(by_group.checks.keys());
         let groups: Vec<GroupId> = groups.copied().collect();
-        let coordinator = groups.first().copied().unwrap_or(GroupId::DIRECTORY);
-        let written = match groups.iter().all(|group| *group == coordinator) {
-            true => self.run_in(coordinator).await,
-            false => driver::run(self.kv.router(), coordinator, || self.parts()).await,
+        let coordinator = match self.request() {
+            // The commit writes the receipt.
+            Some((bucket, key, _)) => self.group(bucket, key)?.id,
+            None => groups.first().copied().unwrap_or(GroupId::DIRECTORY),
+        };
+        let is_one_entry = groups.iter().all(|group| *group == coordinator);
+        let written = if is_one_entry {
+            self.run_in(coordinator).await
+        } else {
+            driver::run(self.kv.router(), coordinator, || self.parts()).await
         };
         let written = written.map_err(|error| match error {
             RunError::Refused(group, Refusal::CheckFailed(number)) => {
@@ -134,7 +161,14 @@ impl Planner<'_> {
             }
             RunError::Refused(_, refusal) => refusal.into(),
             RunError::Kv(error) => error,
-        })?;
+        });
+        if let Err(KvError::Refused(Refusal::CheckFailed(check))) = written
+            && let Some((bucket, key, request)) = self.request().filter(|_| !is_one_entry)
+        {
+            let failed = Some(check);
+            self.kv.keep_receipt(bucket, key, request, failed).await?;
+        }
+        let written = written?;
         let mut answers = vec![None; self.writes.len()];
         for (group, written) in written {
             let numbers = by_group.writes.get(&group).into_iter().flatten();
@@ -143,6 +177,21 @@ impl Planner<'_> {
             }
         }
         Ok(answers)
+    }
+
+    /// The request that this is an attempt of, and the key whose group has its receipt.
+    fn request(&self) -> Option<(BucketId, &Bytes, &IdempotentRequest)> {
+        let request = self.kv.request.as_deref()?;
+        match (self.writes.first(), self.checks.first()) {
+            (Some(write), _) => Some((write.bucket, &write.key, request)),
+            (None, check) => check.map(|check| (check.bucket.id, &check.key, request)),
+        }
+    }
+
+    fn is_sequence(&self) -> bool {
+        let has_one_key =
+            |pair: &[Write]| pair[0].bucket == pair[1].bucket && pair[0].key == pair[1].key;
+        self.checks.is_empty() && self.writes.len() > 1 && self.writes.windows(2).all(has_one_key)
     }
 
     /// The writes that are puts, with their contents.
@@ -178,6 +227,9 @@ impl Planner<'_> {
         for (number, write) in self.writes.iter().enumerate() {
             let group = self.group(write.bucket, &write.key)?.id;
             by_group.writes.entry(group).or_default().push(number);
+        }
+        for numbers in by_group.writes.values_mut() {
+            numbers.sort_by_key(|number| self.writes[*number].renewal_ms.is_some());
         }
         Ok(by_group)
     }
@@ -224,6 +276,14 @@ impl Planner<'_> {
             let (group, mut target) = self.target(write.bucket, &write.key)?;
             target.origin = self.kv.origin();
             let part = parts.entry(group).or_default();
+            if let Some(ttl_ms) = write.renewal_ms {
+                part.part.renewals.push(wire::Renew {
+                    target: Some(target),
+                    ttl_ms,
+                    ..wire::Renew::default()
+                });
+                continue;
+            }
             let kind = match &write.put {
                 None => wire::write::Kind::Delete(wire::WriteDelete {}),
                 Some((version, claim)) => wire::write::Kind::Put(wire::WritePut {
@@ -235,6 +295,13 @@ impl Planner<'_> {
                 target: Some(target),
                 kind: Some(kind),
             });
+        }
+        if let Some((bucket, key, request)) = self.request() {
+            let first = parts.entry(self.group(bucket, key)?.id).or_default();
+            first.part.requests.push(receipts::to_wire(request));
+            for (group, positions) in self.by_group()?.writes {
+                parts.entry(group).or_default().positions = positions;
+            }
         }
         Ok(parts)
     }
@@ -300,7 +367,10 @@ impl Planner<'_> {
             };
             let kind = part.kind();
             let body = Body::Transact(wire::Transact {
-                part: Some(part.part),
+                part: Some(wire::TxnPart {
+                    is_sequence: self.is_sequence(),
+                    ..part.part
+                }),
             });
             let answer = member.propose(body, &part.payload, kind).await;
             match answer.map_err(|error| self.kv.router().drives.space.explain(error))? {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_base::env::task;
@@ -25,7 +26,8 @@ const MAX_SEPARATE: usize = 256;
 
 type JoinableEntry = Arc<Mutex<OpenEntry>>;
 
-/// The writes of one call. Their futures must be polled concurrently, and dropped together.
+/// The writes of one call. Their futures must be polled concurrently, and dropped together. Either
+/// each of them has a `Conditions::request`, or none does.
 pub struct WriteBatch {
     /// For each group, the entry that collects deletes (`true`) and the one that collects puts.
     /// They are separate because deletes are accepted on a full disk.
@@ -55,8 +57,10 @@ impl WriteBatch {
     ) -> Result<Written, KvError> {
         if let NewContent::Inline(value) = &content
             && value.len() <= kv.small_value_limit()
-            && conditions == Conditions::default()
-            && let Some(result) = written(self.share(kv, bucket, &key, Some((&new, value))).await)
+            && let Some(result) = written(
+                self.share(kv, bucket, &key, Some((&new, value)), &conditions)
+                    .await,
+            )
         {
             return result;
         }
@@ -71,15 +75,28 @@ impl WriteBatch {
         kv: &Kv,
         bucket: &Bucket,
         key: Bytes,
+        conditions: Conditions,
     ) -> Result<Option<(VersionId, bool)>, KvError> {
-        if let Some(marker) = self.share(kv, bucket, &key, None).await {
+        if let Some(marker) = self.share(kv, bucket, &key, None, &conditions).await {
             return Ok(marker?.map(|marker| (marker.id, marker.is_null)));
         }
         let _permit = self.separate.acquire().await;
         let deleted =
-            Box::pin(kv.delete(bucket, key, VersionSelector::Current, Conditions::default()))
-                .await?;
+            Box::pin(kv.delete(bucket, key, VersionSelector::Current, conditions)).await?;
         Ok(deleted.marker.map(|id| (id, deleted.marker_is_null)))
+    }
+
+    /// Like `Kv::renew`.
+    pub async fn renew(
+        &self,
+        kv: &Kv,
+        bucket: &Bucket,
+        key: Bytes,
+        conditions: Conditions,
+        ttl: Option<Duration>,
+    ) -> Result<Written, KvError> {
+        let _permit = self.separate.acquire().await;
+        Box::pin(kv.renew(bucket, key, None, conditions, ttl)).await
     }
 
     async fn share(
@@ -88,7 +105,11 @@ impl WriteBatch {
         bucket: &Bucket,
         key: &Bytes,
         put: SharedWrite<'_>,
+        conditions: &Conditions,
     ) -> SharedResult {
+        if !conditions.ignore_key() {
+            return None;
+        }
         let route = kv.router().route(bucket.id, key).ok()?;
         let target = wire::Target {
             origin: kv.origin(),
@@ -102,6 +123,9 @@ impl WriteBatch {
                 *entry = Arc::default();
             }
             let result = entry.lock().join(target, put);
+            if let Some(request) = &conditions.request {
+                entry.lock().set_request(request);
+            }
             (is_first.then(|| entry.clone()), result)
         };
         if let Some(entry) = opened {

@@ -6,6 +6,7 @@
 //! | multipart uploads that are never completed are aborted | `upload_expiry`; immediately if their bucket was deleted |
 //! | bytes on the free list are released | `release_after` |
 //! | the cuts of deleted bucket snapshots are removed | immediately |
+//! | receipts are deleted | ten minutes or more, which the leader counts |
 //! | sessions of dead processes are ended | `session_idle` |
 //! | orphaned transactions are aborted or finished; pending bucket state pushes and quota allocations are finished | `TXN_AGE` |
 //!
@@ -35,7 +36,7 @@ use minikv_state::entry::{self, Body};
 use minikv_state::free_list::MAX_RELEASED;
 use minikv_state::group_time::UntrustedPeriods;
 use minikv_state::intent::TxnState;
-use minikv_state::read;
+use minikv_state::{read, receipts};
 use minikv_storage::engine::unreadable;
 
 use super::bucket_snapshots::drop_orphaned_cuts;
@@ -116,6 +117,7 @@ async fn one(
     free_uploads(group).await?;
     let progress = release(&router.drives, group, limits).await?;
     end_sessions(group, limits).await?;
+    age_receipts(group).await?;
     drop_orphaned_cuts(router, group).await?;
     finished.map(|()| progress)
 }
@@ -290,6 +292,28 @@ fn is_read(group: &Group, content: &Content) -> bool {
         Content::Chunks(run) => group.memory.is_pinned(run.stage),
         Content::Empty | Content::Inline { .. } | Content::Upload { .. } => false,
     }
+}
+
+/// Counts a minute for the group's receipts once it has passed, and deletes those that expire.
+async fn age_receipts(group: &Group) -> Result<(), KvError> {
+    // A stale view does no harm, because the entry names the minute that it ends.
+    let totals = group.query_stale(receipts::totals).await?;
+    let minute = totals.minute;
+    if totals.bytes == 0 || group.memory.receipt_minute_age(minute) < Duration::from_secs(60) {
+        return Ok(());
+    }
+    for _ in 0..MAX_BULK_ENTRIES {
+        let body = Body::AgeReceipts(wire::AgeReceipts { minute });
+        let answer = group.propose_idempotent(body).await?;
+        let ApplyResult::Done(Done::More(has_more)) = answer else {
+            return Err(KvError::Unavailable(format!("{}: {answer}", group.id)));
+        };
+        group.memory.receipt_minute_age(minute + 1);
+        if !has_more {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Ends the sessions of dead processes.

@@ -27,13 +27,11 @@ use minikv_storage::log::WriteKind;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::shared_entry::{MAX_SHARED_VALUE_BYTES, OpenEntry, SharedResult};
+use super::shared_entry::{OpenEntry, SharedResult, max_shared_value};
 use crate::group::Group;
 
 /// For larger values, the cost of a round is small beside that of their bytes.
 pub(crate) const MAX_QUEUED_BYTES: usize = 16 << 10;
-/// Two such values fill an entry.
-const MAX_SHARED_WITHOUT_DRIVES: usize = 4 << 10;
 /// Bounds the wait behind a slow or distant group.
 const MAX_COMMIT_WAIT: Duration = Duration::from_millis(30);
 const MAX_LINGER: Duration = Duration::from_millis(10);
@@ -163,13 +161,7 @@ impl PutQueues {
         put: (&NewVersion, &[u8]),
         has_drives: bool,
     ) -> (ActivePut<'_>, QueuedPut) {
-        // Values that share an entry cannot move to drives.
-        let max_shared = if has_drives {
-            MAX_SHARED_VALUE_BYTES
-        } else {
-            MAX_SHARED_WITHOUT_DRIVES
-        };
-        let is_shared = put.1.len() <= max_shared;
+        let is_shared = put.1.len() <= max_shared_value(has_drives);
         let bucket = target.bucket;
         let (first_round, queued) = self.update(bucket, |queue| {
             queue.active += 1;

@@ -5,18 +5,21 @@
 //!
 //! Elsewhere: which writes share an entry (`put_queue`, `kv::write_batch`).
 
-use minikv_base::types::{KvError, NewVersion, Written};
-use minikv_proto::entry as wire;
+use minikv_base::types::{IdempotentRequest, KvError, NewVersion, Written};
+use minikv_proto::{entry as wire, row};
 use minikv_state::apply_result::{ApplyResult, Done};
 use minikv_state::entry::{self, Body};
+use minikv_state::receipts;
 use minikv_state::transact::{MAX_INLINE_PUTS, MAX_ITEMS};
 use minikv_storage::log::WriteKind;
 use tokio::sync::oneshot;
 
 use crate::group::Group;
 
-/// Larger values may move to drives, which values in a shared entry cannot.
-pub(crate) const MAX_SHARED_VALUE_BYTES: usize = 1 << 10;
+/// Two such values fill a short entry.
+pub(crate) const MAX_SHARED_VALUE_BYTES: usize = 4 << 10;
+/// Larger values are worth moving to drives, which values in a shared entry cannot.
+const MAX_SHARED_WITH_DRIVES: usize = 2 << 10;
 /// An entry's space is freed only when its last value is deleted. This bounds the waste.
 const PAYLOAD_BYTES_PER_WRITE: usize = 128;
 
@@ -26,9 +29,20 @@ pub(crate) type SharedResult = Option<Result<Option<Written>, KvError>>;
 /// A put's version and value, or `None` for a delete.
 pub(crate) type SharedWrite<'a> = Option<(&'a NewVersion, &'a [u8])>;
 
+/// The longest value that shares an entry with others.
+pub(crate) fn max_shared_value(has_drives: bool) -> usize {
+    if has_drives {
+        MAX_SHARED_WITH_DRIVES
+    } else {
+        MAX_SHARED_VALUE_BYTES
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct SharedEntry {
     writes: Vec<wire::Write>,
+    /// One for each write, or none.
+    requests: Vec<row::Receipt>,
     payload: Vec<u8>,
 }
 
@@ -69,6 +83,7 @@ impl SharedEntry {
         let count = self.writes.len();
         let part = wire::TxnPart {
             writes: self.writes,
+            requests: self.requests,
             ..wire::TxnPart::default()
         };
         let body = Body::Transact(wire::Transact { part: Some(part) });
@@ -117,6 +132,11 @@ impl OpenEntry {
         self.results.push(sender);
         let canceled = |_| Some(Err(KvError::Unknown("the write was canceled".to_owned())));
         async move { result.await.unwrap_or_else(canceled) }
+    }
+
+    /// Makes the write that joined last an attempt of this request. All writes must have one, or none.
+    pub fn set_request(&mut self, request: &IdempotentRequest) {
+        self.entry.requests.push(receipts::to_wire(request));
     }
 
     pub async fn propose(self, group: &Group, kind: WriteKind) {

@@ -25,6 +25,7 @@ use minikv_state::intent::{TxnRef, TxnState, txn_name};
 use minikv_storage::log::WriteKind;
 use parking_lot::Mutex;
 
+use super::commit_results;
 use super::coordinator::{Coordinator, CoordinatorStep, Event, TxnOutcome};
 use super::participant::Vote;
 use super::resolver::{self, DECISION_TIMEOUT, RECORD_POLL_INTERVAL};
@@ -42,6 +43,8 @@ const MAX_FINISH_ATTEMPTS: u32 = 3;
 pub(crate) struct GroupPart {
     pub part: wire::TxnPart,
     pub payload: Vec<u8>,
+    /// For a receipt: where each of the part's results is among those of the transaction.
+    pub positions: Vec<usize>,
 }
 
 impl GroupPart {
@@ -313,10 +316,16 @@ impl TxnAttempt {
     async fn commit(&self) -> Option<TxnState> {
         let body = Body::Commit(wire::Commit {
             txn: Some(txn_name(self.txn.id)),
+            receipt: commit_results::receipt(&self.parts, &self.written.lock()),
         });
         let coordinator = self.router.groups.get(self.txn.id.coordinator).ok()?;
         match coordinator.propose(body, &[], WriteKind::Releasing).await {
-            Ok(ApplyResult::Done(Done::Txn(state))) => Some(state),
+            Ok(ApplyResult::Done(Done::Txn(state))) => {
+                if state == TxnState::Committed {
+                    commit_results::apply_renewals(&self.router, &self.txn, &self.parts).await;
+                }
+                Some(state)
+            }
             Ok(ApplyResult::Refused(Refusal::Aborted)) => Some(TxnState::Aborted),
             other => {
                 let error =
@@ -359,7 +368,7 @@ pub async fn delete_bucket(
             close_with_uploads: true,
             ..wire::TxnPart::default()
         },
-        payload: Vec::new(),
+        ..GroupPart::default()
     };
     let deleted = run(router, GroupId::DIRECTORY, || async {
         let bucket = router.bucket(name).await?;

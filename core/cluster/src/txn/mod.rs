@@ -13,6 +13,7 @@
 //! Elsewhere: how pending, prepare, commit and finish change a group's state
 //! (`state::{decide, prepare}`).
 
+mod commit_results;
 pub mod coordinator;
 pub(crate) mod driver;
 pub mod participant;

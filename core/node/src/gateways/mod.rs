@@ -286,6 +286,7 @@ fn is_of_clients(body: &Body) -> bool {
             | Body::SetTags(_)
             | Body::SetLock(_)
             | Body::Renew(_)
+            | Body::KeepReceipt(_)
             // A write that exceeds its quota share triggers a new quota allocation.
             | Body::SetLimited(_)
             | Body::Deal(_)

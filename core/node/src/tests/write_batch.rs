@@ -58,7 +58,7 @@ fn batch_takes_few_entries_and_each_value_outlives_the_others() {
         let batch = WriteBatch::default();
         let deletes = (0..300)
             .filter(|key| key % 7 != 0)
-            .map(|key| batch.delete(&kv, &bucket, key.to_string().into()));
+            .map(|key| batch.delete(&kv, &bucket, key.to_string().into(), Conditions::default()));
         assert!(
             join_all(deletes)
                 .await

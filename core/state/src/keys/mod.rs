@@ -20,6 +20,7 @@ mod directory;
 mod group;
 mod object;
 mod pack;
+mod receipt;
 
 pub(crate) use bucket_snapshot::*;
 use bytes::Bytes;
@@ -28,6 +29,7 @@ pub use group::*;
 use minikv_base::ids::{BucketId, StageId, TxnId, VShard};
 pub use object::*;
 pub use pack::*;
+pub use receipt::*;
 
 pub const GROUP_SPACE: u16 = 0x0100;
 pub const DIRECTORY_SPACE: u16 = 0x0200;

@@ -139,6 +139,7 @@ impl BucketFixture {
         let txn = self.txn();
         self.directory.done(match commit {
             true => Body::Commit(wire::Commit {
+                receipt: None,
                 txn: Some(txn_name(txn.id)),
             }),
             false => Body::Aborted(wire::Aborted {

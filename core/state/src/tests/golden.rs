@@ -533,6 +533,7 @@ fn golden_rows_of_a_group() {
             }],
             close_bucket: B.0,
             prepared_ms: 4,
+            renewals: Vec::new(),
         },
     );
     check_row(
@@ -703,10 +704,12 @@ fn file_of(body: &Body) -> &'static str {
         Body::ChangePacks(_) => "change_packs",
         Body::ReleaseSuperseded(_) => "release_superseded",
         Body::PurgeFragments(_) => "purge_fragments",
+        Body::KeepReceipt(_) => "keep_receipt",
+        Body::AgeReceipts(_) => "age_receipts",
     }
 }
 
-const KINDS: usize = 61;
+const KINDS: usize = 63;
 
 pub(super) fn target() -> Option<wire::Target> {
     Some(wire::Target {
@@ -730,6 +733,7 @@ fn conditions() -> Option<wire::Conditions> {
         if_match_size: Some(3),
         if_match_modified_ms: Some(4),
         if_match_seq: None,
+        request: None,
     })
 }
 
@@ -795,7 +799,7 @@ fn part_of_txn() -> Option<wire::TxnPart> {
             },
         ],
         close_bucket: B.0,
-        close_with_uploads: false,
+        ..wire::TxnPart::default()
     })
 }
 
@@ -964,7 +968,10 @@ pub(super) fn all_entries() -> Vec<Body> {
             txn: Some(txn().to_row()),
             part: part_of_txn(),
         }),
-        Body::Commit(wire::Commit { txn: txn_name }),
+        Body::Commit(wire::Commit {
+            txn: txn_name,
+            receipt: None,
+        }),
         Body::Aborted(wire::Aborted {
             txn: Some(txn().to_row()),
         }),
@@ -1089,6 +1096,7 @@ pub(super) fn all_entries() -> Vec<Body> {
         }),
     ];
     entries.extend(super::golden_packs::entries());
+    entries.extend(super::golden_receipts::entries());
     entries
 }
 

@@ -32,6 +32,8 @@ mod golden_lock;
 #[cfg(test)]
 mod golden_packs;
 #[cfg(test)]
+mod golden_receipts;
+#[cfg(test)]
 mod golden_snapshots;
 #[cfg(test)]
 mod golden_ttl;
@@ -71,6 +73,8 @@ mod quorum_recovery;
 mod quota_model;
 #[cfg(test)]
 mod quota_shares;
+#[cfg(test)]
+mod receipts;
 #[cfg(test)]
 mod replay;
 #[cfg(test)]

@@ -338,6 +338,7 @@ fn decision_is_final_and_a_late_pending_changes_nothing() {
     };
     let commit = |t: &TxnRef| {
         Body::Commit(wire::Commit {
+            receipt: None,
             txn: Some(txn_name(t.id)),
         })
     };

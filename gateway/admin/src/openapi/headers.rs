@@ -22,7 +22,14 @@ pub(crate) const OF_WRITES: &[(&str, &str, &str)] = &[
         "`*`: only if the key does not exist. Cannot be combined with If-Match",
         r"^\*$",
     ),
+    IDEMPOTENCY_KEY,
 ];
+pub(crate) const OF_DOCUMENTS: &[(&str, &str, &str)] = &[IDEMPOTENCY_KEY];
+const IDEMPOTENCY_KEY: (&str, &str, &str) = (
+    "Idempotency-Key",
+    "Names this request. For at least ten minutes, a repeat changes nothing and returns the first result",
+    "^[!-~]{1,255}$",
+);
 pub const OF_PAGES: &[(&str, &str, &str)] = &[(
     minikv_service::tenancy::paging::PAGE,
     "Requests one page: `first`, or the previous response's x-minikv-next-page, until that is `end`",

@@ -276,7 +276,9 @@ impl Operation {
                 412 => "a condition failed; `revision` is the current revision",
                 413 => "the request is too large",
                 416 => "the range starts after the end of the value",
+                422 => "the idempotency key was already used for a different request",
                 500 => "the stored value is corrupt",
+                501 => "the request needs a higher cluster version",
                 507 => "the disk is full, or a quota is exceeded",
                 _ => "temporarily unavailable; try again",
             };

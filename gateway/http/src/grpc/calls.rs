@@ -8,14 +8,14 @@ use futures::stream;
 use minikv_proto::kv::{
     BatchRequest, BatchResponse, DeleteRequest, DeleteResponse, GetManyRequest, GetManyResponse,
     GetRequest, GetResponse, Item, PutRequest, PutResponse, RangeRequest, RangeResponse,
-    RenewRequest, RenewResponse, TransactRequest, TransactResponse, renew_request::Lasts,
+    RenewRequest, RenewResponse, TransactRequest, TransactResponse,
 };
 use minikv_service::kv::{self, KeyName, KvCallError, KvErrorKind};
 use minikv_service::ops;
 use minikv_service::tenancy::metering::TrafficCounts;
 use minikv_service::tenancy::request_memory::MemoryNeed;
 
-use super::message::{checks, headers, outcome, replaces, revision, ttl, writes};
+use super::message::{checks, headers, outcome, renewed_ttl, replaces, revision, ttl, writes};
 use super::{Call, streamed};
 use crate::kv::KvErrorResponse;
 use crate::kv::call_record::KvKeyRecord;
@@ -131,16 +131,7 @@ pub async fn put(call: Call, asked: PutRequest) -> Done<PutResponse> {
 
 pub async fn renew(call: Call, asked: RenewRequest) -> Done<RenewResponse> {
     let name = call.about(&asked.key)?;
-    let ttl = match asked.lasts {
-        Some(Lasts::TtlMs(ms)) => ttl(Some(ms))?,
-        Some(Lasts::ForEver(true)) => None,
-        _ => {
-            let what = "a renewal must specify a duration";
-            return Err(KvCallError::invalid(what)
-                .fix("set ttl_ms or for_ever")
-                .into());
-        }
-    };
+    let ttl = renewed_ttl(asked.lasts)?;
     let replaces = replaces(asked.condition)?;
     let renew = kv::Renew {
         name,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use minikv_model::object::record::ContentHeaders;
 use minikv_proto::kv as wire;
 use minikv_proto::kv::condition::Must;
+use minikv_proto::kv::renew_request::Lasts;
 use minikv_proto::kv::write::{self, Change};
 use minikv_service::kv::{self, KeyName, KvCallError, Revision, WritePrecondition};
 use minikv_service::ops::KeyMust;
@@ -42,11 +43,7 @@ pub fn replaces(condition: Option<wire::Condition>) -> Result<WritePrecondition,
     let Some(condition) = condition else {
         return Ok(WritePrecondition::Anything);
     };
-    Ok(match must(condition)? {
-        KeyMust::HaveRevision(revision) => WritePrecondition::Revision(revision),
-        KeyMust::BePresent => WritePrecondition::Something,
-        KeyMust::BeAbsent => WritePrecondition::Nothing,
-    })
+    Ok(must(condition)?.into())
 }
 
 pub fn headers(content_type: String) -> Result<ContentHeaders, KvCallError> {
@@ -55,6 +52,18 @@ pub fn headers(content_type: String) -> Result<ContentHeaders, KvCallError> {
 
 pub fn ttl(ms: Option<u64>) -> Result<Option<Duration>, KvCallError> {
     ms.map(kv::ttl_of_ms).transpose()
+}
+
+/// The TTL of a renewal.
+pub fn renewed_ttl(lasts: Option<Lasts>) -> Result<Option<Duration>, KvCallError> {
+    match lasts {
+        Some(Lasts::TtlMs(ms)) => ttl(Some(ms)),
+        Some(Lasts::ForEver(true)) => Ok(None),
+        _ => {
+            Err(KvCallError::invalid("a renewal must specify a duration")
+                .fix("set ttl_ms or for_ever"))
+        }
+    }
 }
 
 pub fn checks(checks: Vec<wire::Check>) -> Result<Vec<kv::Check>, KvErrorResponse> {
@@ -81,7 +90,16 @@ pub fn writes(writes: Vec<wire::Write>) -> Result<Vec<kv::Write>, KvErrorRespons
             name: KeyName::parse(&key)?,
             change: kv::KvMutation::Delete,
         }),
-        None => Err(KvCallError::invalid("a write must have `put` or `delete`")),
+        Some(Change::Renew(renew)) if renew.condition.is_some() => Err(KvCallError::invalid(
+            "a renewal of several keys takes no condition; use a transaction's checks",
+        )),
+        Some(Change::Renew(renew)) => Ok(kv::Write {
+            name: KeyName::parse(&renew.key)?,
+            change: kv::KvMutation::Renew(renewed_ttl(renew.lasts)?),
+        }),
+        None => Err(KvCallError::invalid(
+            "a write must have `put`, `delete` or `renew`",
+        )),
     };
     each("writes", writes, write)
 }

@@ -6,6 +6,8 @@
 //!   that may have been applied is UNKNOWN.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use minikv_service::kv::KvErrorKind;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
@@ -15,6 +17,7 @@ use crate::kv::KvErrorResponse;
 /// Machine-readable metadata, documented in proto/minikv/kv.proto.
 const CODE: HeaderName = HeaderName::from_static("minikv-code");
 const REVISION: HeaderName = HeaderName::from_static("minikv-revision");
+const VALUE: HeaderName = HeaderName::from_static("minikv-value-bin");
 const AT: HeaderName = HeaderName::from_static("minikv-at");
 /// How long clients that retry automatically should wait.
 const RETRY: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
@@ -24,7 +27,7 @@ pub(crate) fn code_of(refusal: &KvErrorResponse, is_known: bool) -> Code {
     match refusal.status {
         StatusCode::FORBIDDEN if !is_known => Code::Unauthenticated,
         StatusCode::FORBIDDEN => Code::PermissionDenied,
-        StatusCode::BAD_REQUEST => Code::InvalidArgument,
+        StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => Code::InvalidArgument,
         StatusCode::NOT_FOUND => Code::NotFound,
         StatusCode::PRECONDITION_FAILED | StatusCode::NOT_MODIFIED => Code::FailedPrecondition,
         StatusCode::PAYLOAD_TOO_LARGE | StatusCode::INSUFFICIENT_STORAGE => Code::ResourceExhausted,
@@ -52,7 +55,10 @@ pub fn status_of(refusal: KvErrorResponse, is_known: bool) -> Status {
     let wait = refusal.wait().map(|seconds| (seconds * 1_000).to_string());
     let said = refusal.said();
     let revision = said.revision.map(Option::unwrap_or_default);
+    // Binary metadata is sent in base64.
+    let value = said.value.map(|text| BASE64.encode(text)).or(said.value64);
     let call_record = [
+        (VALUE, value),
         (CODE, Some(said.code)),
         (REVISION, revision),
         (AT, said.at),

@@ -91,6 +91,7 @@ impl KvKeyRecord {
             api: match write.change {
                 KvMutation::Put { .. } => "PutObject",
                 KvMutation::Delete => "DeleteObject",
+                KvMutation::Renew(_) => "RenewObject",
             },
             name: write.name.clone(),
             error,

@@ -19,7 +19,7 @@ use minikv_model::object::checksum::{Algorithm, Claims};
 use minikv_model::object::client_date;
 use minikv_model::object::conditions::{EtagList, IfRange, ReadConditions};
 use minikv_model::object::get_plan::RequestedRange;
-use minikv_model::object::nearest::nearest;
+use minikv_model::object::nearest::is_typo_of;
 use minikv_model::object::record::ContentHeaders;
 use minikv_service::kv::{
     Get, KeyName, KvCallError, KvErrorKind, Revision, WritePrecondition, parse_ttl,
@@ -154,7 +154,11 @@ impl KvRequest {
             if !known.contains(&name.as_str()) {
                 let what = format!("unknown parameter `{name}`");
                 let refused = KvCallError::invalid(what);
-                return Err(match (nearest(name, known.iter().copied()), known) {
+                let near = known.iter().find(|known| is_typo_of(name, known));
+                return Err(match (near, known) {
+                    _ if name == "delimiter" && known.contains(&"prefix") => refused.fix(
+                        "a range lists all keys with a prefix; to list folders, use ListObjectsV2 on the S3 port, or minikv ls",
+                    ),
                     (Some(near), _) => refused.fix(format!("{near}=")),
                     (None, []) => refused,
                     (None, known) => refused.fix(format!("use one of {}", known.join(", "))),
@@ -379,6 +383,7 @@ mod tests {
         assert!(of("Content-Type=a").is_err());
         assert_eq!(of("X-Amz-Signature=ab&ttl=30s"), Ok(()));
         assert_eq!(of("tll=30s").unwrap_err().fix.unwrap(), "ttl=");
+        assert_eq!(of("tail=1").unwrap_err().fix.unwrap(), "use one of ttl");
         assert!(of("ttl=30s&ttl=40s").is_err());
         for header in ["x-amz-acl", "x-amz-tagging", "x-amz-meta-a"] {
             assert!(asked("/kv/v1/kv/a", &[(header, "x")]).is_err(), "{header}");

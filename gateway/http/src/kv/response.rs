@@ -266,9 +266,13 @@ impl From<KvCallError> for KvErrorResponse {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             KvErrorKind::Damaged => StatusCode::INTERNAL_SERVER_ERROR,
+            KvErrorKind::KeyReused => StatusCode::UNPROCESSABLE_ENTITY,
+            KvErrorKind::UpgradeRequired => StatusCode::NOT_IMPLEMENTED,
         };
         let mut refusal = KvErrorResponse::new(status, refused.why.code(), refused.message);
         refusal.said.fix = refused.fix;
+        (refusal.said.value, refusal.said.value64) =
+            text_or_base64(refused.value.map(|value| *value));
         let tag = |revision: Revision| (ETAG, quoted(&revision.to_string()));
         let headers = &mut refusal.headers;
         match refused.why {

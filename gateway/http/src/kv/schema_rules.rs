@@ -20,9 +20,10 @@ pub fn one_of(fields: &[&str]) -> Value {
 }
 
 /// The valid field combinations of a write.
-pub(crate) fn write_or_delete() -> Value {
+pub(crate) fn kinds_of_write() -> Value {
     json!([
-        { "required": ["put"], "not": { "required": ["delete"] }, "oneOf": one_of(&["value", "value64"]) },
+        { "required": ["put"], "not": { "anyOf": one_of(&["delete", "renew"]) }, "oneOf": one_of(&["value", "value64"]) },
         { "required": ["delete"], "maxProperties": 1 },
+        { "required": ["renew", "ttl"], "maxProperties": 2 },
     ])
 }

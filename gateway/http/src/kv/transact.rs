@@ -109,10 +109,10 @@ struct SaidCheck {
 #[serde(try_from = "SaidWrite")]
 struct Write(kv::Write);
 
-/// Specifies either `put` with a value, or `delete`.
+/// Specifies `put` with a value, `delete`, or `renew` with a `ttl`.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(rename = "KeyWrite", extend("oneOf" = schema_rules::write_or_delete()))]
+#[schemars(rename = "KeyWrite", extend("oneOf" = schema_rules::kinds_of_write()))]
 struct SaidWrite {
     /// `BUCKET/KEY` to write.
     #[schemars(regex(pattern = schema_rules::KEY), extend("type" = "string"))]
@@ -120,6 +120,9 @@ struct SaidWrite {
     /// `BUCKET/KEY` to delete.
     #[schemars(regex(pattern = schema_rules::KEY), extend("type" = "string"))]
     delete: Option<String>,
+    /// `BUCKET/KEY` whose time to live is restarted. Its revision does not change.
+    #[schemars(regex(pattern = schema_rules::KEY), extend("type" = "string"))]
+    renew: Option<String>,
     /// The value as text.
     #[schemars(extend("type" = "string"))]
     value: Option<String>,
@@ -156,10 +159,9 @@ impl TryFrom<SaidWrite> for Write {
     type Error = String;
 
     fn try_from(said: SaidWrite) -> Result<Write, String> {
-        let (key, is_put) = match (&said.put, &said.delete) {
-            (Some(key), None) => (key, true),
-            (None, Some(key)) => (key, false),
-            _ => return Err("a write must have either `put` or `delete`".to_owned()),
+        let key = match (&said.put, &said.delete, &said.renew) {
+            (Some(key), None, None) | (None, Some(key), None) | (None, None, Some(key)) => key,
+            _ => return Err("a write must have one of `put`, `delete` and `renew`".to_owned()),
         };
         let value = match (said.value, said.value64) {
             (Some(text), None) => Some(Bytes::from(text)),
@@ -172,18 +174,19 @@ impl TryFrom<SaidWrite> for Write {
                 return Err("a write must have either `value` or `value64`, not both".to_owned());
             }
         };
-        let has_more = said.content_type.is_some() || said.ttl.is_some();
+        let has_content = value.is_some() || said.content_type.is_some();
         let ttl = said.ttl.map(|ttl| kv::parse_ttl(&ttl)).transpose();
-        let ttl = ttl.map_err(|refused| refused.message)?.flatten();
-        let change = match (is_put, value) {
-            (true, Some(value)) => KvMutation::Put {
-                value,
+        let ttl = ttl.map_err(|refused| refused.message)?;
+        let change = match (&said.put, &said.renew, ttl) {
+            (Some(_), ..) => KvMutation::Put {
+                value: value.ok_or("`put` needs `value` or `value64`")?,
                 headers: kv::content_headers(said.content_type).map_err(|error| error.message)?,
-                ttl,
+                ttl: ttl.flatten(),
             },
-            (false, None) if !has_more => KvMutation::Delete,
-            (true, None) => return Err("`put` needs `value` or `value64`".to_owned()),
-            (false, _) => return Err("`delete` takes a key and nothing else".to_owned()),
+            (_, Some(_), Some(ttl)) if !has_content => KvMutation::Renew(ttl),
+            (_, Some(_), _) => return Err("`renew` takes a `ttl` and nothing else".to_owned()),
+            (_, _, None) if !has_content => KvMutation::Delete,
+            _ => return Err("`delete` takes a key and nothing else".to_owned()),
         };
         let name = name(key)?;
         Ok(Write(kv::Write { name, change }))
@@ -317,7 +320,7 @@ mod tests {
         assert_eq!(must, [KeyMust::HaveRevision(revision), KeyMust::BeAbsent]);
         let value = |number: usize| match &read.writes[number].0.change {
             KvMutation::Put { value, .. } => Some(value.clone()),
-            KvMutation::Delete => None,
+            _ => None,
         };
         assert_eq!(value(0).unwrap(), "ä");
         assert_eq!(value(1).unwrap(), &[0xff, 0][..]);
@@ -371,9 +374,17 @@ mod tests {
             ),
             (
                 r#"{"do": [{"put": "kv/a", "delete": "kv/a", "value": "1"}]}"#,
-                "either `put` or `delete`",
+                "one of `put`, `delete` and `renew`",
             ),
-            (r#"{"do": [{"value": "1"}]}"#, "either `put` or `delete`"),
+            (
+                r#"{"do": [{"value": "1"}]}"#,
+                "one of `put`, `delete` and `renew`",
+            ),
+            (r#"{"do": [{"renew": "kv/a"}]}"#, "takes a `ttl`"),
+            (
+                r#"{"do": [{"renew": "kv/a", "ttl": "1s", "value": "1"}]}"#,
+                "takes a `ttl`",
+            ),
             (r#"{"do": []} {}"#, "trailing characters"),
         ] {
             let Err(error) = read(text) else {

@@ -13,6 +13,11 @@ pub fn nearest<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -> Opt
         .map(|(_, name)| name)
 }
 
+/// Whether one keystroke separates the two. Among a few short names, the nearest is often unrelated.
+pub fn is_typo_of(typed: &str, name: &str) -> bool {
+    strsim::osa_distance(&typed.to_ascii_lowercase(), name) <= 1
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

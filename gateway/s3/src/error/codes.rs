@@ -360,7 +360,7 @@ impl From<OpError> for WireError {
             OpError::Argument { name, .. } => {
                 WireError::bad("InvalidArgument", message).detail("ArgumentName", name)
             }
-            OpError::Request(_) => WireError::invalid(message),
+            OpError::Request(_) | OpError::Repeated => WireError::invalid(message),
             OpError::Token => WireError::bad("InvalidArgument", message)
                 .detail("ArgumentName", "continuation-token"),
             OpError::TokenTooOld => WireError::bad("InvalidArgument", message),

@@ -3,6 +3,7 @@
 //! Elsewhere: which bucket that is (`ops::default_bucket`).
 
 use minikv_model::auth::caller::Caller;
+use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::object::name::KV_BUCKET;
 
 use super::{KvCallError, KvErrorKind};
@@ -24,6 +25,14 @@ pub async fn default_bucket(
         }
         error => KvCallError::of(error, &"the default bucket"),
     })
+}
+
+/// Whether the caller's first write would create a bucket of this name. Until then, it counts as
+/// empty.
+pub(super) fn is_default_name(caller: &Caller, bucket: &str) -> bool {
+    caller.role != PrincipalRole::Nobody
+        && ((bucket == KV_BUCKET && ops::defaults_to_kv(caller))
+            || bucket == ops::private_default_bucket(caller))
 }
 
 /// Creates the default bucket if necessary. A writer must do this first: a name that is still free could be taken by another

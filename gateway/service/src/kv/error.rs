@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use minikv_model::object::checksum::ChecksumError;
 use minikv_model::object::get_plan::GetError;
 use minikv_model::object::name::KV_BUCKET;
@@ -57,6 +58,10 @@ pub enum KvErrorKind {
     /// The write may or may not have been applied.
     Unknown,
     Damaged,
+    /// The idempotency key belongs to another request.
+    KeyReused,
+    /// The cluster version is too low for the request.
+    UpgradeRequired,
 }
 
 impl KvErrorKind {
@@ -80,6 +85,8 @@ impl KvErrorKind {
             KvErrorKind::NotDone => "NotDone",
             KvErrorKind::Unknown => "OutcomeUnknown",
             KvErrorKind::Damaged => "Damaged",
+            KvErrorKind::KeyReused => "IdempotencyKeyReused",
+            KvErrorKind::UpgradeRequired => "UpgradeRequired",
         }
     }
 }
@@ -91,6 +98,8 @@ pub struct KvCallError {
     pub message: String,
     /// The command or parameter that fixes the problem.
     pub fix: Option<String>,
+    /// The value of the revision that failed a write's condition, if it is small.
+    pub value: Option<Box<Bytes>>,
 }
 
 impl From<NoMemory> for KvCallError {
@@ -109,6 +118,7 @@ impl KvCallError {
             why,
             message: message.into(),
             fix: None,
+            value: None,
         }
     }
 
@@ -129,9 +139,7 @@ impl KvCallError {
         match error {
             OpError::NoSuchKey { .. }
             | OpError::NoSuchVersion { .. }
-            | OpError::MarkerAsked { .. } => {
-                KvCallError::new(KvErrorKind::NoSuchKey, format!("key {name} does not exist"))
-            }
+            | OpError::MarkerAsked { .. } => KvCallError::no_such_key(name),
             OpError::NoSuchBucket { bucket } => {
                 let refused = KvCallError::new(
                     KvErrorKind::NoSuchBucket,
@@ -180,12 +188,24 @@ impl KvCallError {
             OpError::Unavailable(_) | OpError::Replaced | OpError::NotMoved(_) => {
                 KvCallError::new(KvErrorKind::NotDone, message)
             }
-            OpError::Unknown(_) => KvCallError::new(KvErrorKind::Unknown, message)
-                .fix("read the key before you write it again"),
+            OpError::Unknown(why) => {
+                let what = format!("the write may or may not have been applied: {why}");
+                KvCallError::new(KvErrorKind::Unknown, what)
+                    .fix("send writes with an Idempotency-Key, and repeat them with the same one")
+            }
+            OpError::Repeated => {
+                let what = "this idempotency key was already used for a different request";
+                KvCallError::new(KvErrorKind::KeyReused, what)
+                    .fix("use a new Idempotency-Key for each request, and keep it only for repeats")
+            }
             OpError::Damaged { .. } => KvCallError::new(KvErrorKind::Damaged, message)
                 .fix("run minikv verify --deep to see what is damaged and what to do"),
             _ => KvCallError::new(KvErrorKind::Invalid, message),
         }
+    }
+
+    pub(super) fn no_such_key(name: &dyn fmt::Display) -> KvCallError {
+        KvCallError::new(KvErrorKind::NoSuchKey, format!("key {name} does not exist"))
     }
 
     /// A condition on this key failed.

@@ -8,6 +8,7 @@ use minikv_base::env::task::{Outputs, read_ahead};
 use minikv_model::auth::caller::{CallParams, Caller};
 use minikv_model::object::record::ObjectRecord;
 
+use super::default_bucket::is_default_name;
 use super::{Get, KeyName, KvCallError, KvErrorKind, KvItem, KvValue};
 use crate::ops::{Batch, MAX_VALUE_BYTES, OpContext, PlainValues, PreparedGet};
 use crate::store::{Revision, Version};
@@ -58,6 +59,39 @@ pub async fn get_many(
         name: names.first().cloned(),
         refused: KvCallError::of(unavailable.error(), &"these keys"),
     })?;
+    let is_empty =
+        |name: &KeyName| batch.lacks(&name.bucket) && is_default_name(caller, &name.bucket);
+    let Some(missing) = names.iter().find(|name| is_empty(name)).cloned() else {
+        return get_in(ctx, caller, &batch, names, most).await;
+    };
+    // The default bucket is empty until its first write.
+    let are_empty: Vec<bool> = names.iter().map(is_empty).collect();
+    let others: Vec<_> = names.into_iter().filter(|name| !is_empty(name)).collect();
+    let mut found = Box::pin(get_in(ctx, caller, &batch, others, most))
+        .await?
+        .into_iter();
+    // A transaction that has created it meanwhile may also have written the other keys.
+    if found.len() > 0 && !Box::pin(batch.still_lacks(&missing.bucket)).await {
+        let what = format!(
+            "bucket {} was created during the read; try again",
+            missing.bucket
+        );
+        return Err(GetManyError {
+            name: Some(missing),
+            refused: KvCallError::new(KvErrorKind::NotDone, what),
+        });
+    }
+    let item = |is_empty: bool| if is_empty { None } else { found.next()? };
+    Ok(are_empty.into_iter().map(item).collect())
+}
+
+async fn get_in(
+    ctx: &OpContext,
+    caller: &Caller,
+    batch: &Batch<'_>,
+    names: Vec<KeyName>,
+    most: u64,
+) -> Result<Vec<Option<KvItem>>, GetManyError> {
     let keys = names
         .iter()
         .map(|name| (name.bucket.as_str(), name.key.as_str()));

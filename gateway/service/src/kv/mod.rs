@@ -13,6 +13,7 @@
 //!
 //! Elsewhere: authentication (`minikv_http::kv`), authorization (`ops/authorize`).
 
+mod batch;
 mod default_bucket;
 mod error;
 mod get_many;
@@ -21,20 +22,21 @@ mod name;
 mod proto;
 mod range;
 mod read;
+mod repeats;
 mod transact;
 mod ttl;
 mod watch;
 mod write;
 
+pub use batch::{KvWriteResult, MAX_BATCH, batch};
 pub use default_bucket::{default_bucket, ensure_default_bucket};
 pub use error::{CurrentKeyState, KvCallError, KvErrorKind};
 pub use get_many::{GetManyError, MAX_KEYS, get_many};
 pub use name::KeyName;
 pub use range::{KvItem, Page, Range, range};
 pub use read::{Get, KvMetadata, KvValue, get, head};
-pub use transact::{
-    Check, KvMutation, KvTransactionError, KvWriteResult, MAX_BATCH, Write, batch, transact,
-};
+pub use repeats::has_idempotency_keys;
+pub use transact::{Check, KvMutation, KvTransactionError, Write, transact};
 pub use ttl::{parse_ttl, ttl_of_ms};
 pub use watch::{Event, EventKind, Events, NOW, ValueEvents, ValueWatch, Watch};
 pub use write::{Delete, Put, Renew, WritePrecondition, content_headers, delete, put, renew};

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use minikv_model::auth::caller::{CallParams, Caller};
 use minikv_model::object::listing::MAX_PAGE;
 
+use super::default_bucket::is_default_name;
 use super::{KeyName, KvCallError};
-use crate::ops::{self, OpContext, OpError, RangeLine, RangeObjects, RangeStart};
+use crate::ops::{self, OpContext, OpError, RangeLine, RangeObjects, RangeReply, RangeStart};
 use crate::store::Revision;
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::metering::TrafficCounts;
@@ -73,7 +74,11 @@ pub async fn range(ctx: &OpContext, caller: &Caller, range: Range) -> Result<Pag
         max: limit,
         with_values: range.with_values,
     };
-    let reply = ops::range_objects(ctx, caller, request).await;
+    let mut reply = ops::range_objects(ctx, caller, request.clone()).await;
+    if matches!(reply, Err(OpError::NoSuchBucket { .. })) && is_default_name(caller, &range.bucket)
+    {
+        reply = Box::pin(before_first_write(ctx, caller, request)).await;
+    }
     let reply = reply.map_err(|error| match error {
         OpError::Token => KvCallError::invalid("`next` does not belong to this range")
             .fix("send it with the same bucket and prefix as the page that returned it"),
@@ -96,4 +101,22 @@ pub async fn range(ctx: &OpContext, caller: &Caller, range: Range) -> Result<Pag
         next: reply.next,
         watch: reply.watch.map(|token| token.to_string()),
     })
+}
+
+/// The page of a default bucket that was missing. It is read again after the token is taken, because
+/// the first write may have come in between.
+async fn before_first_write(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: RangeObjects,
+) -> Result<RangeReply, OpError> {
+    let is_first_page = matches!(request.begin, RangeStart::At(_));
+    let watch = Some(ops::early_token(ctx).await?);
+    match ops::range_objects(ctx, caller, request).await {
+        Err(OpError::NoSuchBucket { .. }) if is_first_page => Ok(RangeReply {
+            watch,
+            ..RangeReply::default()
+        }),
+        reply => reply,
+    }
 }

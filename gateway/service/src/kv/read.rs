@@ -6,6 +6,7 @@ use minikv_model::object::conditions::{IfRange, ReadConditions};
 use minikv_model::object::get_plan::{GetPlan, RequestedRange};
 use minikv_model::object::record::ContentHeaders;
 
+use super::default_bucket::is_default_name;
 use super::{CurrentKeyState, KeyName, KvCallError, KvErrorKind};
 use crate::ops::{self, GetObject, GetReply, ObjectHead, OpContext, OpError, Validator, WithTtl};
 use crate::store::{ContentBytes, Revision};
@@ -134,27 +135,31 @@ async fn refused(ctx: &OpContext, caller: &Caller, name: &KeyName, error: OpErro
             }
             None => KvCallError::condition(name, CurrentKeyState::NotTold),
         },
-        OpError::Precondition { .. } => failed_condition(ctx, caller, name).await,
+        OpError::Precondition { .. } => failed_condition(ctx, caller, name).await.0,
+        OpError::NoSuchBucket { bucket } if is_default_name(caller, &bucket) => {
+            KvCallError::no_such_key(name)
+        }
         error => KvCallError::of(error, name),
     }
 }
 
-/// Builds the error for a failed condition, including the key's current state.
+/// Builds the error for a failed condition, including the key's current state. Also returns the
+/// size of its value, if known.
 pub(super) async fn failed_condition(
     ctx: &OpContext,
     caller: &Caller,
     name: &KeyName,
-) -> KvCallError {
+) -> (KvCallError, Option<u64>) {
     // Boxed because this path is rare.
     let now = Box::pin(ops::head_object(
         ctx,
         caller,
         Get::whole(name.clone()).call(),
     ));
-    let current = match now.await {
-        Ok(head) => CurrentKeyState::Revision(head.revision),
-        Err(OpError::NoSuchKey { .. }) => CurrentKeyState::Absent,
-        Err(_) => CurrentKeyState::NotTold,
+    let (current, size) = match now.await {
+        Ok(head) => (CurrentKeyState::Revision(head.revision), Some(head.size)),
+        Err(OpError::NoSuchKey { .. }) => (CurrentKeyState::Absent, None),
+        Err(_) => (CurrentKeyState::NotTold, None),
     };
-    KvCallError::condition(name, current)
+    (KvCallError::condition(name, current), size)
 }

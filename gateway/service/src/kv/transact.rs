@@ -1,33 +1,26 @@
-//! Writes several keys in one call, atomically (`transact`) or independently (`batch`).
+//! Writes several keys atomically.
 //!
-//! Always true:
-//! * writes to the same key in a batch are applied in request order;
-//! * an error identifies the item that caused it, if a single item did.
+//! Always true: an error identifies the item that caused it, if a single item did.
+//!
+//! Elsewhere: independent writes (`batch`).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::future::join_all;
-use futures::stream::FuturesUnordered;
 use minikv_model::auth::caller::{CallParams, Caller};
 use minikv_model::object::name::KV_BUCKET;
 use minikv_model::object::record::ContentHeaders;
 
 use super::default_bucket::create_kv;
-use super::read::failed_condition;
-use super::write::count;
-use super::{Delete, KeyName, KvCallError, KvErrorKind, Put, WritePrecondition, delete, put};
+use super::repeats::{Attempt, Fingerprint, require_version};
+use super::write::failed_write;
+use super::{KeyName, KvCallError, KvErrorKind, Put, WritePrecondition};
 use crate::ops::{
-    self, Batch, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, OpContext, OpError, PlainPut, Transact,
-    TransactItem,
+    self, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, OpContext, OpError, RenewObject, Transact,
+    TransactError, TransactItem,
 };
 use crate::store::Revision;
 use crate::tenancy::metering::TrafficCounts;
-
-/// Maximum writes per batch.
-pub const MAX_BATCH: usize = 1_000;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Check {
@@ -51,47 +44,95 @@ pub enum KvMutation {
         ttl: Option<Duration>,
     },
     Delete,
+    /// As in `Renew`.
+    Renew(Option<Duration>),
 }
 
 impl Write {
-    fn plain_put(&self) -> Option<PlainPut<'_>> {
-        let key = &self.name.key;
+    pub(super) fn is_put(&self) -> bool {
+        matches!(self.change, KvMutation::Put { .. })
+    }
+
+    fn is_renewal(&self) -> bool {
+        matches!(self.change, KvMutation::Renew(_))
+    }
+
+    pub(super) fn counts(&self) -> TrafficCounts {
+        TrafficCounts::write(match &self.change {
+            KvMutation::Put { value, .. } => value.len() as u64,
+            KvMutation::Delete | KvMutation::Renew(_) => 0,
+        })
+    }
+
+    /// The equivalent operation. `attempt` is set if the write is a request of its own.
+    pub(super) fn call(&self, attempt: Option<&Attempt>) -> KeyWrite {
         match &self.change {
             KvMutation::Put {
                 value,
                 headers,
-                ttl: None,
-            } => Some(PlainPut {
-                key,
-                value,
-                headers,
+                ttl,
+            } => {
+                let put = Put {
+                    headers: headers.clone(),
+                    ttl: *ttl,
+                    ..Put::of_value(self.name.clone(), value.clone())
+                };
+                KeyWrite::Put(Box::new(put.call(attempt)))
+            }
+            KvMutation::Delete => KeyWrite::Delete {
+                bucket: self.name.bucket(),
+                key: self.name.key.clone(),
+            },
+            KvMutation::Renew(ttl) => KeyWrite::Renew(RenewObject {
+                bucket: self.name.bucket(),
+                key: self.name.key.clone(),
+                conditions: WritePrecondition::Anything.conditions(attempt),
+                ttl: *ttl,
             }),
-            _ => None,
         }
     }
+}
 
-    fn counts(&self) -> TrafficCounts {
-        TrafficCounts::write(match &self.change {
-            KvMutation::Put { value, .. } => value.len() as u64,
-            KvMutation::Delete => 0,
-        })
-    }
+/// Begins an attempt of the call named `kind`, if it has an idempotency key and is not empty.
+pub(super) async fn begin_attempt(
+    ctx: &OpContext,
+    caller: &Caller,
+    kind: &str,
+    checks: &[Check],
+    writes: &[Write],
+) -> Result<Option<Box<Attempt>>, KvCallError> {
+    let names = writes.iter().map(|write| &write.name);
+    let Some(first) = names.chain(checks.iter().map(|check| &check.name)).next() else {
+        return Ok(None);
+    };
+    let describe = |all: &mut Fingerprint| {
+        all.bytes(kind).number(checks.len() as u64);
+        for check in checks {
+            WritePrecondition::from(check.must).describe(all.name(&check.name));
+        }
+        for write in writes {
+            all.name(&write.name);
+            match &write.change {
+                KvMutation::Put {
+                    value,
+                    headers,
+                    ttl,
+                } => all.bytes("put").ttl(*ttl).headers(headers).bytes(value),
+                KvMutation::Delete => all.bytes("delete"),
+                KvMutation::Renew(ttl) => all.bytes("renew").ttl(*ttl),
+            };
+        }
+    };
+    Attempt::begin(ctx, caller, first, describe).await
+}
 
-    /// The write as a standalone put. `None` for a delete.
-    fn put(&self) -> Option<Put> {
-        let KvMutation::Put {
-            value,
-            headers,
-            ttl,
-        } = &self.change
-        else {
-            return None;
-        };
-        Some(Put {
-            headers: headers.clone(),
-            ttl: *ttl,
-            ..Put::of_value(self.name.clone(), value.clone())
-        })
+impl From<KeyMust> for WritePrecondition {
+    fn from(must: KeyMust) -> WritePrecondition {
+        match must {
+            KeyMust::HaveRevision(revision) => WritePrecondition::Revision(revision),
+            KeyMust::BePresent => WritePrecondition::Something,
+            KeyMust::BeAbsent => WritePrecondition::Nothing,
+        }
     }
 }
 
@@ -101,6 +142,15 @@ pub struct KvTransactionError {
     /// `None` if no single item caused the failure.
     pub item: Option<TransactItem>,
     pub refused: KvCallError,
+}
+
+impl From<KvCallError> for KvTransactionError {
+    fn from(refused: KvCallError) -> KvTransactionError {
+        KvTransactionError {
+            item: None,
+            refused,
+        }
+    }
 }
 
 /// Applies all writes if all checks pass, and otherwise none. Returns the revision of each write in
@@ -115,56 +165,71 @@ pub async fn transact(
         let what = format!("a transaction can have at most {MAX_ITEMS} checks and writes");
         let refused = KvCallError::new(KvErrorKind::TooLarge, what)
             .fix("use _batch for up to 1000 independent writes");
-        return Err(KvTransactionError {
-            item: None,
-            refused,
-        });
+        return Err(refused.into());
     }
     let counted = ctx.rates().take_batch(caller, checks.len() + writes.len());
-    counted.await.map_err(|error| KvTransactionError {
-        item: None,
-        refused: KvCallError::rate_limited(error),
-    })?;
+    counted.await.map_err(KvCallError::rate_limited)?;
     let caller = &caller.saying(CallParams::default());
+    let attempt = begin_attempt(ctx, caller, "transaction", checks, writes).await?;
+    if writes.iter().any(Write::is_renewal) {
+        require_version(ctx, caller, "a renewal in a transaction").await?;
+    }
     let request = || Transact {
         checks: checks.iter().map(key_check).collect(),
-        writes: writes.iter().map(key_write).collect(),
+        writes: writes.iter().map(|write| write.call(None)).collect(),
+        request: attempt.as_ref().map(|attempt| attempt.request),
+        is_sequence: false,
     };
     let mut done = ops::transact(ctx, caller, request()).await;
     let is_missing =
         |error: &OpError| matches!(error, OpError::NoSuchBucket { bucket } if bucket == KV_BUCKET);
-    let puts_there =
-        |write: &Write| write.name.bucket == KV_BUCKET && write.change != KvMutation::Delete;
+    let puts_there = |write: &Write| write.name.bucket == KV_BUCKET && write.is_put();
     if done.as_ref().is_err_and(|failed| is_missing(&failed.error)) && writes.iter().any(puts_there)
     {
-        let made = Box::pin(create_kv(ctx, caller)).await;
-        made.map_err(|refused| KvTransactionError {
-            item: None,
-            refused,
-        })?;
+        Box::pin(create_kv(ctx, caller)).await?;
         done = ops::transact(ctx, caller, request()).await;
     }
-    let failed = match done {
-        Ok(revisions) => {
+    let done = match (done, &attempt) {
+        (Ok(revisions), _) => {
             count_transaction(ctx, caller, checks, writes);
-            return Ok(revisions);
+            Ok(revisions)
         }
-        Err(failed) => failed,
+        (Err(failed), Some(attempt)) => attempt.settle(ctx, caller, failed).await,
+        (failed, None) => failed,
     };
-    let name = match failed.item {
-        Some(TransactItem::Check(number)) => checks.get(number).map(|check| &check.name),
-        Some(TransactItem::Write(number)) => writes.get(number).map(|write| &write.name),
-        None => None,
+    match done {
+        Ok(revisions) => Ok(revisions),
+        Err(failed) => Err(explain(ctx, caller, checks, writes, failed).await),
+    }
+}
+
+async fn explain(
+    ctx: &OpContext,
+    caller: &Caller,
+    checks: &[Check],
+    writes: &[Write],
+    TransactError { mut item, error }: TransactError,
+) -> KvTransactionError {
+    if let Some(TransactItem::Check(number)) = item
+        && let Some(renewal) = number.checked_sub(checks.len())
+    {
+        let mut renewals = (0..writes.len()).filter(|at| writes[*at].is_renewal());
+        item = renewals.nth(renewal).map(TransactItem::Write);
+    }
+    let is_unmet = matches!(
+        error,
+        OpError::Precondition { .. } | OpError::NoSuchKey { .. }
+    );
+    let refused = match item {
+        Some(TransactItem::Check(at)) if is_unmet => {
+            failed_write(ctx, caller, &checks[at].name).await
+        }
+        Some(TransactItem::Check(at)) => KvCallError::of(error, &checks[at].name),
+        Some(TransactItem::Write(at)) if is_unmet => KvCallError::no_such_key(&writes[at].name),
+        Some(TransactItem::Write(at)) => KvCallError::of(error, &writes[at].name),
+        None => KvCallError::of(error, &"one of these keys"),
     };
-    let refused = match (name, failed.error) {
-        (Some(name), OpError::Precondition { .. }) => failed_condition(ctx, caller, name).await,
-        (Some(name), error) => KvCallError::of(error, name),
-        (None, error) => KvCallError::of(error, &"one of these keys"),
-    };
-    Err(KvTransactionError {
-        item: failed.item,
-        refused,
-    })
+    KvTransactionError { item, refused }
 }
 
 fn count_transaction(ctx: &OpContext, caller: &Caller, checks: &[Check], writes: &[Write]) {
@@ -177,156 +242,10 @@ fn count_transaction(ctx: &OpContext, caller: &Caller, checks: &[Check], writes:
     ctx.meter().count_keys(caller, checks.chain(writes));
 }
 
-/// Counts the writes that have succeeded so far.
-fn count_batch(
-    ctx: &OpContext,
-    caller: &Caller,
-    writes: &[Write],
-    results: &[Option<KvWriteResult>],
-) {
-    let done = writes
-        .iter()
-        .zip(results)
-        .filter(|(_, result)| matches!(result, Some(Ok(_))));
-    let done = done.map(|(write, _)| (&*write.name.bucket, write.counts()));
-    ctx.meter().count_keys(caller, done);
-}
-
 fn key_check(check: &Check) -> KeyCheck {
     KeyCheck {
         bucket: check.name.bucket(),
         key: check.name.key.clone(),
         must: check.must,
-    }
-}
-
-fn key_write(write: &Write) -> KeyWrite {
-    match write.put() {
-        Some(put) => KeyWrite::Put(Box::new(put.call())),
-        None => KeyWrite::Delete {
-            bucket: write.name.bucket(),
-            key: write.name.key.clone(),
-        },
-    }
-}
-
-/// The revision that a write created. `None` if it deleted a key.
-pub type KvWriteResult = Result<Option<Revision>, KvCallError>;
-
-/// Applies each write independently, so some may fail. Outcomes are in the order of the writes.
-pub async fn batch(
-    ctx: &OpContext,
-    caller: &Caller,
-    writes: &[Write],
-) -> Result<Vec<KvWriteResult>, KvCallError> {
-    if writes.len() > MAX_BATCH {
-        let what = format!("a batch can have at most {MAX_BATCH} writes");
-        return Err(KvCallError::new(KvErrorKind::TooLarge, what).fix("send several batches"));
-    }
-    ctx.rates()
-        .take_batch(caller, writes.len())
-        .await
-        .map_err(KvCallError::rate_limited)?;
-    // The writes of one key keep their order.
-    let mut order: Vec<usize> = (0..writes.len()).collect();
-    order.sort_by_key(|number| &writes[*number].name);
-    let by_key: Vec<_> = order
-        .chunk_by(|one, next| writes[*one].name == writes[*next].name)
-        .collect();
-    let caller = &caller.saying(CallParams::default());
-    let buckets = writes.iter().map(|write| write.name.bucket.as_str());
-    let batch = &match Batch::new(ctx, caller, buckets.collect()).await {
-        Ok(batch) => batch,
-        Err(unavailable) => {
-            let failed = |write: &Write| Err(KvCallError::of(unavailable.error(), &write.name));
-            return Ok(writes.iter().map(failed).collect());
-        }
-    };
-    let mut results: Vec<Option<KvWriteResult>> = vec![None; writes.len()];
-    let mut plain: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-    for numbers in &by_key {
-        if let [number] = **numbers
-            && let Some(put) = writes[number].plain_put()
-        {
-            let bucket = &writes[number].name.bucket;
-            plain.entry(bucket).or_default().push((number, put));
-        }
-    }
-    let mut puts = Vec::with_capacity(plain.len());
-    for (bucket, of_bucket) in &plain {
-        puts.push(batch.put_plain(bucket, of_bucket));
-    }
-    for (number, result) in join_all(puts).await.into_iter().flatten() {
-        let failed = |error| KvCallError::of(error, &writes[number].name);
-        results[number] = Some(result.map(Some).map_err(failed));
-    }
-    count_batch(ctx, caller, writes, &results);
-    let mut others = FuturesUnordered::new();
-    for numbers in by_key {
-        if results[numbers[0]].is_none() {
-            others.push(in_order(ctx, caller, batch, writes, numbers));
-        }
-    }
-    while let Some(done) = others.next().await {
-        for (number, result) in done {
-            results[number] = Some(result);
-        }
-    }
-    let results: Vec<KvWriteResult> = results.into_iter().flatten().collect();
-    if let Some(suspended) = caller.suspension_denial()
-        && results.iter().all(Result::is_err)
-    {
-        return Err(KvCallError::new(KvErrorKind::Denied, suspended.to_string()));
-    }
-    Ok(results)
-}
-
-/// Applies the writes of one key.
-async fn in_order(
-    ctx: &OpContext,
-    caller: &Caller,
-    batch: &Batch<'_>,
-    writes: &[Write],
-    numbers: &[usize],
-) -> Vec<(usize, KvWriteResult)> {
-    let mut results = Vec::with_capacity(numbers.len());
-    for number in numbers {
-        results.push((*number, one(ctx, caller, batch, &writes[*number]).await));
-    }
-    results
-}
-
-async fn one(ctx: &OpContext, caller: &Caller, batch: &Batch<'_>, write: &Write) -> KvWriteResult {
-    let name = &write.name;
-    let written = match write.put() {
-        Some(new) => batch
-            .put(new.call())
-            .await
-            .map(|reply| Some(reply.revision)),
-        None => {
-            let deleted = batch.delete(&name.bucket(), name.key.clone()).await;
-            deleted.map(|reply| reply.revision)
-        }
-    };
-    if written.is_ok() {
-        count(ctx, caller, name, write.counts());
-    }
-    match written {
-        Err(OpError::NoSuchBucket { .. }) => Box::pin(without_bucket(ctx, caller, write)).await,
-        written => written.map_err(|error| KvCallError::of(error, name)),
-    }
-}
-
-/// The default bucket is created by a put, and counts as empty until then.
-async fn without_bucket(ctx: &OpContext, caller: &Caller, write: &Write) -> KvWriteResult {
-    match write.put() {
-        Some(new) => put(ctx, caller, new).await.map(Some),
-        None => {
-            let gone = Delete {
-                name: write.name.clone(),
-                replaces: WritePrecondition::Anything,
-            };
-            delete(ctx, caller, gone).await
-        }
     }
 }

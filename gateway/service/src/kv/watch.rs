@@ -14,10 +14,11 @@
 use bytes::Bytes;
 use minikv_model::auth::caller::{CallParams, Caller};
 
+use super::default_bucket::is_default_name;
 use super::{KeyName, KvCallError};
 use crate::ops::{
-    self, Changes, ObjectChange, ObjectWatch, OpContext, OpError, ValueReader, WatchObjects,
-    WatchToken,
+    self, Awaited, Changes, ObjectChange, ObjectWatch, OpContext, OpError, ValueReader,
+    WatchObjects, WatchToken,
 };
 use crate::store::{ChangeCause, ChangeKind, Revision};
 use crate::tenancy::bucket::BucketRef;
@@ -71,6 +72,7 @@ pub struct Events {
 /// A reader of events.
 pub struct Watch {
     bucket: String,
+    prefix: String,
     watch: ObjectWatch,
 }
 
@@ -99,11 +101,19 @@ impl Watch {
         });
         let request = WatchObjects {
             bucket: BucketRef::named(&bucket),
-            prefix,
+            prefix: prefix.clone(),
             after,
         };
-        match ops::watch_objects(ctx, caller, request).await {
-            Ok(watch) => Ok(Watch { bucket, watch }),
+        let mut watch = ops::watch_objects(ctx, caller, request.clone()).await;
+        if matches!(watch, Err(OpError::NoSuchBucket { .. })) && is_default_name(caller, &bucket) {
+            watch = Box::pin(ops::watch_early(ctx, caller, request)).await;
+        }
+        match watch {
+            Ok(watch) => Ok(Watch {
+                bucket,
+                prefix,
+                watch,
+            }),
             Err(error) => Err(refused(error, &bucket)),
         }
     }
@@ -112,6 +122,21 @@ impl Watch {
     /// there are events, or after 10 s without any. `None` means that the server is shutting down
     /// or the caller's key is no longer valid; start a new watch with the last token.
     pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Events>, KvCallError> {
+        while self.watch.is_early() {
+            let awaited = Box::pin(self.watch.await_bucket(ctx)).await;
+            match awaited.map_err(|error| refused(error, &self.bucket))? {
+                Awaited::Token(token) => {
+                    let (events, token) = (Vec::new(), token.to_string());
+                    return Ok(Some(Events { events, token }));
+                }
+                Awaited::Created(caller, token) => {
+                    let (bucket, prefix) = (self.bucket.clone(), self.prefix.clone());
+                    let token = token.to_string();
+                    *self = Box::pin(Watch::begin(ctx, &caller, bucket, prefix, &token)).await?;
+                }
+                Awaited::Ended => return Ok(None),
+            }
+        }
         let next = self.watch.next(ctx).await;
         let next = next.map_err(|error| refused(error, &self.bucket))?;
         Ok(next.map(|Changes { changes, token, .. }| Events {

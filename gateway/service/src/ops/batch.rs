@@ -6,9 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use futures::{TryStreamExt, stream};
 use minikv_base::env::task::{Outputs, read_ahead_unordered};
 use minikv_model::auth::caller::Caller;
+use minikv_model::auth::permit::Action;
+use minikv_model::object::name::ObjectKey;
 
 use crate::ops::authorize::{self, ResolvedBucket};
 use crate::ops::delete_object::delete_one;
@@ -17,12 +20,13 @@ use crate::ops::get_object::read;
 use crate::ops::head_object::permit_in;
 use crate::ops::plain_values::{self, Lookups, PlainPut, PlainValues};
 use crate::ops::put_object::put_in;
+use crate::ops::renew_object::actions as renew_actions;
 use crate::ops::version::VersionAccess;
 use crate::ops::{
     DeleteReply, DeleteTarget, GetObject, GetReply, OpContext, OpError, PutObject, PutReply,
-    get_object,
+    RenewObject, get_object, renew_object,
 };
-use crate::store::{KvError, Revision, Version, WriteBatch};
+use crate::store::{Conditions, IdempotentRequest, KvError, Revision, Version, WriteBatch};
 use crate::tenancy::bucket::BucketRef;
 
 const CONCURRENT_LOOKUPS: usize = 16;
@@ -32,6 +36,8 @@ pub(crate) struct Batch<'a> {
     caller: &'a Caller,
     /// A missing or inaccessible bucket is left out. Its keys look it up again and report the error.
     buckets: BTreeMap<String, ResolvedBucket<'a>>,
+    /// The buckets that do not exist.
+    missing: Vec<String>,
     writes: WriteBatch,
 }
 
@@ -73,7 +79,8 @@ impl<'a> Batch<'a> {
                 match authorize::find(ctx, caller, &bucket).await {
                     Err(OpError::Unavailable(why)) => Err(DirectoryError::Unavailable(why)),
                     Err(OpError::SlowDown(why)) => Err(DirectoryError::Busy(why)),
-                    found => Ok(found.ok().map(|found| (bucket.name, found))),
+                    Err(OpError::NoSuchBucket { .. }) => Ok(Some((bucket.name, None))),
+                    found => Ok(found.ok().map(|found| (bucket.name, Some(found)))),
                 }
             });
         }
@@ -83,10 +90,18 @@ impl<'a> Batch<'a> {
             Outputs::try_collect,
         )
         .await?;
+        let (mut buckets, mut missing) = (BTreeMap::new(), Vec::new());
+        for (name, found) in found.into_iter().flatten() {
+            match found {
+                Some(found) => _ = buckets.insert(name, found),
+                None => missing.push(name),
+            }
+        }
         Ok(Batch {
             ctx,
             caller,
-            buckets: found.into_iter().flatten().collect(),
+            buckets,
+            missing,
             writes: WriteBatch::default(),
         })
     }
@@ -96,6 +111,52 @@ impl<'a> Batch<'a> {
         asked
             .expects(&bucket.owner, bucket.tenant)
             .then_some(bucket)
+    }
+
+    /// Whether the bucket did not exist when the call began.
+    pub fn lacks(&self, bucket: &str) -> bool {
+        self.missing.iter().any(|name| name == bucket)
+    }
+
+    /// Whether the bucket is known not to exist now.
+    pub async fn still_lacks(&self, bucket: &str) -> bool {
+        let found = authorize::find(self.ctx, self.caller, &BucketRef::named(bucket)).await;
+        matches!(found, Err(OpError::NoSuchBucket { .. }))
+    }
+
+    /// Records the call itself, with the first of its writes (bucket, key and action) that the caller
+    /// may make. An error comes with the position of that write.
+    pub async fn keep_receipt(
+        &self,
+        writes: &[(&str, &str, Action)],
+        request: &IdempotentRequest,
+    ) -> Result<(), (usize, OpError)> {
+        for (at, &(name, key, action)) in writes.iter().enumerate() {
+            if let Some(bucket) = self.buckets.get(name)
+                && let Ok(store) = bucket.store_for(action, Some(key))
+            {
+                let bytes = Bytes::copy_from_slice(key.as_bytes());
+                let kept = store.kv().keep_receipt(bucket.id, &bytes, request, None);
+                return kept
+                    .await
+                    .map_err(|error| (at, OpError::kv(error, name, key)));
+            }
+        }
+        Ok(())
+    }
+
+    pub async fn renew(&self, request: RenewObject) -> Result<Revision, OpError> {
+        let Some(bucket) = self.bucket(&request.bucket) else {
+            return renew_object(self.ctx, self.caller, request).await;
+        };
+        let store = bucket.store_for(renew_actions(request.ttl), Some(&request.key))?;
+        let key = ObjectKey::new(request.key)?;
+        let (kv, name) = (store.kv(), key.to_bytes());
+        let renewed = (self.writes).renew(kv, bucket, name, request.conditions, request.ttl);
+        match renewed.await {
+            Ok(renewed) => Ok(renewed.revision()),
+            Err(error) => Err(OpError::kv(error, &bucket.name, key.as_str())),
+        }
     }
 
     pub async fn put(&self, request: PutObject) -> Result<PutReply, OpError> {
@@ -130,9 +191,15 @@ impl<'a> Batch<'a> {
     }
 
     /// Deletes the current version of a key.
-    pub async fn delete(&self, bucket: &BucketRef, key: String) -> Result<DeleteReply, OpError> {
+    pub async fn delete(
+        &self,
+        bucket: &BucketRef,
+        key: String,
+        conditions: Conditions,
+    ) -> Result<DeleteReply, OpError> {
         let target = DeleteTarget {
             key,
+            conditions,
             ..DeleteTarget::default()
         };
         match self.bucket(bucket) {

@@ -8,6 +8,8 @@
 //! Always true: if the source has a full-object checksum, a copy verifies it, or keeps it together with
 //! the stored bytes. Corrupt data therefore gets no new checksum.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use minikv_base::types::preserved::Preserved;
 use minikv_model::auth::caller::Caller;
@@ -60,6 +62,8 @@ pub struct CopyObject {
     pub algorithm: Option<Algorithm>,
     /// Conditions on the target, checked when the write is applied.
     pub conditions: Conditions,
+    /// The copy's time to live. The source's is not copied.
+    pub ttl: Option<Duration>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -109,7 +113,7 @@ async fn open_target<'a>(
         tags: request.tags.as_ref().or(copied).unwrap_or(&none),
         lock: &request.lock,
         acl: &request.acl,
-        expires: false,
+        expires: request.ttl.is_some(),
     };
     new_object::open(ctx, caller, wanted).await
 }
@@ -171,6 +175,7 @@ async fn attempt(
         tags: new.acl.encode_with(tags),
         lock: request.lock,
         conditions: request.conditions.clone(),
+        ttl: request.ttl,
     };
     let another = request
         .algorithm
@@ -256,6 +261,7 @@ struct Target<'a> {
     tags: Bytes,
     lock: Lock,
     conditions: Conditions,
+    ttl: Option<Duration>,
 }
 
 /// Copies without moving data. Returns `None` if the core cannot do so.
@@ -272,7 +278,7 @@ async fn share(
         meta: record.encode(),
         tags: target.tags.clone(),
         lock: target.lock,
-        ttl: None,
+        ttl: target.ttl,
     };
     match bucket
         .store()
@@ -347,6 +353,7 @@ async fn rewrite(
         tags,
         lock,
         conditions,
+        ttl,
     } = target;
     let store = &bucket.upload_store(ctx);
     let (mut hashing, mut coding) = (Hashing::default(), Coding::default());
@@ -392,7 +399,7 @@ async fn rewrite(
         meta: record.encode(),
         tags,
         lock,
-        ttl: None,
+        ttl,
     };
     let written = store
         .kv()

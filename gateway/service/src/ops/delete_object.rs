@@ -106,8 +106,9 @@ pub(super) fn delete_one<'a>(
             }
         }
         let named = which != VersionSelector::Current;
-        if let Some(batch) = batch.filter(|_| !named && conditions == Conditions::default()) {
-            let marker = Box::pin(batch.delete(store.kv(), bucket, key.to_bytes())).await;
+        if let Some(batch) = batch.filter(|_| !named && conditions.ignore_key()) {
+            let marker = batch.delete(store.kv(), bucket, key.to_bytes(), conditions);
+            let marker = Box::pin(marker).await;
             let marker = marker.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
             return Ok(marker.map(marker_reply).unwrap_or_default());
         }

@@ -157,6 +157,9 @@ pub enum OpError {
     /// The token of a watch has expired.
     #[error("changes after this token are no longer retained")]
     TokenTooOld,
+    /// The request has a receipt, which holds its result.
+    #[error("the idempotency key was already used")]
+    Repeated,
     #[error("The quota of this bucket or tenant has been exceeded")]
     QuotaExceeded,
     #[error("Access Denied because object protected by object lock.")]
@@ -253,6 +256,8 @@ impl OpError {
             }
             Refusal::StageGone => OpError::StageGone,
             Refusal::QuotaExceeded => OpError::QuotaExceeded,
+            Refusal::Repeated => OpError::Repeated,
+            Refusal::ReceiptsFull => OpError::SlowDown(Refusal::ReceiptsFull.to_string()),
             Refusal::Locked => OpError::Locked,
             Refusal::Forbidden => OpError::Denied,
             Refusal::NoLock => LockError::NoLock.into(),

@@ -228,6 +228,7 @@ async fn object_calls_look_up_each_item_once() {
             encryption: RequestedEncryption::Nothing,
             algorithm: None,
             conditions: Conditions::default(),
+            ttl: None,
         };
         let reply = copy_object(ctx, who, copy).await;
         world.looked("CopyObject", reply, [buckets, 1, 0, 0]);

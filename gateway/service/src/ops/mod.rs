@@ -87,7 +87,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use abort_multipart_upload::{AbortMultipartUpload, abort_multipart_upload};
 use authorize::GuardedStore;
-pub(crate) use batch::{Batch, PreparedGet};
+pub(crate) use authorize::receipts::{find_receipt, knows_version, reach_version};
+pub(crate) use batch::{Batch, DirectoryError, PreparedGet};
 pub use bucket_acl::{
     get_bucket_acl, get_ownership_controls, put_bucket_acl, put_ownership_controls,
 };
@@ -179,6 +180,7 @@ pub use upload_part_copy::{PartCopyReply, UploadPartCopy, upload_part_copy};
 pub use usable_buckets::{usable_bucket_page, usable_folders};
 pub use version::VersionRef;
 pub use version_name::VersionName;
+pub(crate) use watch_objects::early::{Awaited, early_token, watch_early};
 pub use watch_objects::{
     Changes, ObjectChange, ObjectWatch, UnboundedResponse, WatchObjects, WatchToken, watch_objects,
 };

@@ -90,7 +90,8 @@ async fn change(kv: &Kv, call: &LedgerCall) -> Result<(), KvError> {
     });
     try_join_all(puts).await?;
     let deletes = call.delete.iter();
-    try_join_all(deletes.map(|name| batch.delete(kv, bucket, key_of(name)))).await?;
+    try_join_all(deletes.map(|name| batch.delete(kv, bucket, key_of(name), Conditions::default())))
+        .await?;
     Ok(())
 }
 

@@ -460,7 +460,9 @@ async fn delete_unless_locked(
     }
     // Boxed, so that only the deletes in progress take up the space of their futures.
     let deleted = if bucket.versioning == Versioning::Off {
-        Box::pin(batch.delete(kv, bucket, key)).await.map(drop)
+        Box::pin(batch.delete(kv, bucket, key, Conditions::default()))
+            .await
+            .map(drop)
     } else {
         let which = VersionSelector::Id(version.id);
         let delete = kv.delete(bucket, key, which, Conditions::default());

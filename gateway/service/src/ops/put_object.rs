@@ -192,6 +192,7 @@ pub(super) fn store<'a>(
         MemoryNeed::upload(request.payload.len, path)
             .reserve()
             .await?;
+        let hashed = request.payload.hashed.clone();
         let taken = store
             .take(request.payload, Hashing::default(), coding, open)
             .await;
@@ -223,6 +224,10 @@ pub(super) fn store<'a>(
             lock: request.lock,
             ttl: request.ttl,
         };
+        let mut conditions = request.conditions;
+        if let (Some(request), Some(body)) = (&mut conditions.request, hashed) {
+            request.fingerprint = body.digest();
+        }
         Ok(StoredObject {
             key,
             new,
@@ -231,7 +236,7 @@ pub(super) fn store<'a>(
             size,
             guard,
             tags: request.tags,
-            conditions: request.conditions,
+            conditions,
         })
     })
 }

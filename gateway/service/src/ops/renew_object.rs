@@ -21,15 +21,18 @@ pub struct RenewObject {
     pub ttl: Option<Duration>,
 }
 
-/// Renews a key and returns its revision. Requires permission to write the key and, if a time to
-/// live is set, to delete it.
+/// A renewal requires permission to write the key and, if a time to live is set, to delete it.
+pub(super) fn actions(ttl: Option<Duration>) -> Actions {
+    Actions::from(Action::PutObject).and_if(ttl.is_some(), Action::DeleteObject)
+}
+
+/// Renews a key and returns its revision.
 pub async fn renew_object(
     ctx: &OpContext,
     caller: &Caller,
     request: RenewObject,
 ) -> Result<Revision, OpError> {
-    let action = Actions::from(Action::PutObject);
-    let action = action.and_if(request.ttl.is_some(), Action::DeleteObject);
+    let action = actions(request.ttl);
     let bucket = authorize::open(ctx, caller, action, &request.bucket, Some(&request.key)).await?;
     let key = ObjectKey::new(request.key)?;
     let (name, revision) = (key.to_bytes(), request.conditions.if_match_revision);

@@ -6,7 +6,7 @@
 //! ```
 //! Always true:
 //! * nothing is stored until every item is authorized;
-//! * puts behave like PutObject, and deletes like DeleteObject;
+//! * puts behave like PutObject, deletes like DeleteObject, and renewals like `renew_object`;
 //! * values that are not committed are abandoned immediately.
 
 use std::collections::BTreeSet;
@@ -21,19 +21,26 @@ use crate::ops::authorize::{self, AuthorizedBucket, ResolvedBucket};
 use crate::ops::new_object::{self, NewObject};
 use crate::ops::object_lock::check_lock;
 use crate::ops::put_object::{self, PutObject, StoredObject};
-use crate::ops::{OpContext, OpError};
+use crate::ops::renew_object::actions as renew_actions;
+use crate::ops::{OpContext, OpError, RenewObject};
 use crate::store::{
-    Bucket, BucketId, Check, Conditions, GatewayStore, KeyCondition, KvError, MAX_INLINE_TOGETHER,
-    NewContent, Refusal, Revision, TransactChange, TransactWrite, VersionSelector,
+    Bucket, BucketId, Check, Conditions, GatewayStore, IdempotentRequest, KeyCondition, KvError,
+    MAX_INLINE_TOGETHER, NewContent, Refusal, Revision, TransactChange, TransactWrite,
+    VersionSelector,
 };
 use crate::tenancy::bucket::BucketRef;
 
 /// The limit on checks and writes combined.
 pub const MAX_ITEMS: usize = 64;
 
+#[derive(Default)]
 pub struct Transact {
     pub checks: Vec<KeyCheck>,
     pub writes: Vec<KeyWrite>,
+    /// The request that this is an attempt of.
+    pub request: Option<IdempotentRequest>,
+    /// Set if the writes are up to `MAX_SEQUENCE` small puts and deletes of one key, without checks.
+    pub is_sequence: bool,
 }
 
 /// A condition that must hold for a key when the transaction commits.
@@ -58,6 +65,9 @@ pub enum KeyWrite {
         bucket: BucketRef,
         key: String,
     },
+    /// Its own conditions are ignored too. If its key does not exist, a check fails: after the
+    /// transaction's own checks, each renewal has one.
+    Renew(RenewObject),
 }
 
 impl KeyCheck {
@@ -81,14 +91,14 @@ impl KeyWrite {
     fn bucket(&self) -> &BucketRef {
         match self {
             KeyWrite::Put(put) => &put.bucket,
-            KeyWrite::Delete { bucket, .. } => bucket,
+            KeyWrite::Delete { bucket, .. } | KeyWrite::Renew(RenewObject { bucket, .. }) => bucket,
         }
     }
 
     fn key(&self) -> &str {
         match self {
             KeyWrite::Put(put) => &put.key,
-            KeyWrite::Delete { key, .. } => key,
+            KeyWrite::Delete { key, .. } | KeyWrite::Renew(RenewObject { key, .. }) => key,
         }
     }
 }
@@ -109,7 +119,7 @@ pub struct TransactError {
 }
 
 impl TransactError {
-    fn whole(error: OpError) -> TransactError {
+    pub(crate) fn whole(error: OpError) -> TransactError {
         TransactError { item: None, error }
     }
 }
@@ -124,14 +134,15 @@ fn blame<E: Into<OpError>>(item: TransactItem) -> impl Fn(E) -> TransactError {
 /// An authorized write.
 enum AuthorizedWrite<'a> {
     Put(NewObject<'a>, Box<PutObject>),
-    Delete(AuthorizedBucket<'a>, ObjectKey),
+    /// A delete or a renewal.
+    Other(AuthorizedBucket<'a>, ObjectKey, TransactChange),
 }
 
 impl<'a> AuthorizedWrite<'a> {
     fn bucket(&self) -> &AuthorizedBucket<'a> {
         match self {
             AuthorizedWrite::Put(object, _) => &object.bucket,
-            AuthorizedWrite::Delete(bucket, _) => bucket,
+            AuthorizedWrite::Other(bucket, ..) => bucket,
         }
     }
 }
@@ -143,8 +154,15 @@ pub async fn transact(
     caller: &Caller,
     request: Transact,
 ) -> Result<Vec<Option<Revision>>, TransactError> {
-    let Transact { checks, writes } = request;
-    check_shape(&checks, &writes)?;
+    let Transact {
+        checks,
+        writes,
+        request,
+        is_sequence,
+    } = request;
+    if !is_sequence {
+        check_shape(&checks, &writes)?;
+    }
     let buckets = find_buckets(ctx, caller, buckets_of(&checks, &writes)).await?;
     let mut stores = Vec::with_capacity(checks.len() + writes.len());
     let mut decided_checks = Vec::with_capacity(checks.len());
@@ -168,7 +186,8 @@ pub async fn transact(
         return Ok(Vec::new());
     };
     let writes = store_values(ctx, &store, decided_writes).await?;
-    let written = store.kv().transact(decided_checks, writes).await;
+    let kv = store.kv().clone().with_request(request);
+    let written = kv.transact(decided_checks, writes).await;
     let written = written.map_err(|error| match error {
         KvError::Refused(Refusal::CheckFailed(number)) => TransactError {
             item: Some(TransactItem::Check(number as usize)),
@@ -278,7 +297,11 @@ fn decide_write<'a>(
         }
         KeyWrite::Delete { key, .. } => {
             let bucket = visit.open(Action::DeleteObject, Some(&key))?;
-            AuthorizedWrite::Delete(bucket, ObjectKey::new(key)?)
+            AuthorizedWrite::Other(bucket, ObjectKey::new(key)?, TransactChange::Delete)
+        }
+        KeyWrite::Renew(RenewObject { key, ttl, .. }) => {
+            let bucket = visit.open(renew_actions(ttl), Some(&key))?;
+            AuthorizedWrite::Other(bucket, ObjectKey::new(key)?, TransactChange::Renew(ttl))
         }
     })
 }
@@ -342,10 +365,10 @@ async fn store_value(
                 change: TransactChange::Put(new, content),
             }
         }
-        AuthorizedWrite::Delete(bucket, key) => TransactWrite {
+        AuthorizedWrite::Other(bucket, key, change) => TransactWrite {
             bucket: bucket.into_facts(),
             key: key.to_bytes(),
-            change: TransactChange::Delete,
+            change,
         },
     })
 }
@@ -414,6 +437,7 @@ mod tests {
                 write("other", "b", 10),
                 write("locked", "a", 10),
             ],
+            ..Transact::default()
         };
         let written = transact(&world.ctx, &world.who, request).await.unwrap();
         assert!(written.iter().all(Option::is_some));
@@ -424,6 +448,7 @@ mod tests {
         let request = Transact {
             checks: vec![check("other", "b", held)],
             writes: vec![write("other", "a", 10)],
+            ..Transact::default()
         };
         let failed = transact(&world.ctx, &world.who, request).await.unwrap_err();
         assert_eq!(failed.item, Some(TransactItem::Check(0)));
@@ -437,8 +462,8 @@ mod tests {
         let crc = (Algorithm::Crc32, Algorithm::Crc32.of(b"other bytes"));
         wrong.payload.claims.checksum = Some(crc);
         let request = Transact {
-            checks: Vec::new(),
             writes: vec![write("other", "a", 300_000), KeyWrite::Put(Box::new(wrong))],
+            ..Transact::default()
         };
         let failed = transact(&world.ctx, &world.who, request).await.unwrap_err();
         assert_eq!(failed.item, Some(TransactItem::Write(1)));

@@ -11,6 +11,8 @@
 //!   because changes to the old one would be missing;
 //! * a watch ends when the server stops or when the caller's key or session expires.
 
+pub(super) mod early;
+
 use std::fmt;
 use std::time::Duration;
 
@@ -145,7 +147,7 @@ pub async fn watch_objects(
     let watcher = ctx.inner.pages.admit_watcher(caller.tenant)?;
     let after = match request.after {
         None => token_now(&bucket).await?,
-        Some(token) if token.bucket == bucket.id => token,
+        Some(token) if [bucket.id, early::NOT_CREATED].contains(&token.bucket) => token,
         Some(_) => return Err(OpError::TokenTooOld),
     };
     let filter = ChangeFilter {

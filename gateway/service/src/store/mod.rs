@@ -11,6 +11,7 @@ pub(crate) mod event_object;
 mod feed;
 mod fetch;
 mod frame_buffer;
+mod hashed_body;
 mod intake;
 pub mod lifecycle;
 mod lookup;
@@ -29,6 +30,7 @@ pub use content::ContentBytes;
 pub use decrypt::Unsealed;
 pub use feed::{Followed, Follower};
 pub use fetch::{Stage, StoredBytes};
+pub(crate) use hashed_body::HashedBody;
 pub(crate) use intake::digests_of;
 pub use intake::{Coding, Hashing, IntakeError, StoredBody};
 #[cfg(test)]
@@ -40,12 +42,13 @@ use minikv_cluster::chunk::get::ThrottleCheck;
 use minikv_cluster::kv::Kv;
 pub use minikv_cluster::kv::{
     AccountId, Bucket, BucketLock, ChangeCause, ChangeFilter, ChangeKind, ChangesError, Check,
-    Completed, Conditions, CreateBucket, CreateBucketError, Credentials, DefaultRetention, Deleted,
-    FeedToken, KeyChange, KeyCondition, KvError, Limit, ListItem, ListPoint, ListRequest, Lock,
-    LockChange, LockMode, MAX_INLINE_TOGETHER, NewContent, NewPart, NewVersion, Part, Period,
-    QuotaAmount, Recheck, Refusal, Retention, Revision, SmallPut, TenantUsage, TransactChange,
-    TransactWrite, Upload, UploadsItem, UploadsRequest, Usage, Version, VersionSelector,
-    Versioning, WriteBatch, Written,
+    ClusterVersion, Completed, Conditions, CreateBucket, CreateBucketError, Credentials,
+    DefaultRetention, Deleted, FeedToken, IdempotentRequest, KeyChange, KeyCondition, KvError,
+    Limit, ListItem, ListPoint, ListRequest, Lock, LockChange, LockMode, MAX_INLINE_TOGETHER,
+    MAX_SEQUENCE, NewContent, NewPart, NewVersion, Part, Period, QuotaAmount, Receipt, Recheck,
+    Refusal, RequestId, Retention, Revision, SmallPut, TenantUsage, TransactChange, TransactWrite,
+    Upload, UploadsItem, UploadsRequest, Usage, Version, VersionSelector, Versioning, WriteBatch,
+    Written,
 };
 pub(crate) use part_index::{MIN_INDEXED_PARTS, PartSelector};
 pub use scan::{Scanned, ScannedUploads, UploadPartList};

@@ -13,6 +13,8 @@ use minikv_cluster::kv::KvError;
 use minikv_model::object::checksum::Claims;
 use parking_lot::Mutex;
 
+use super::HashedBody;
+
 /// Why a body is not stored.
 #[derive(Debug, thiserror::Error)]
 pub enum PayloadError {
@@ -62,6 +64,8 @@ pub struct Payload {
     /// If set, a staged body takes this as its MD5, and nothing compares the two.
     pub(crate) known_md5: Option<[u8; 16]>,
     progress: Option<Arc<UploadProgress>>,
+    /// Set if the body is part of a request's fingerprint.
+    pub(crate) hashed: Option<HashedBody>,
 }
 
 /// How much of a payload has been read. Nothing is read before the request is authorized.
@@ -103,6 +107,7 @@ impl Payload {
             claims,
             known_md5: None,
             progress: None,
+            hashed: None,
         }
     }
 
@@ -126,20 +131,27 @@ impl Payload {
 
     /// The same payload, and a handle that can take it back as long as it has not been read.
     pub fn lend(self) -> (Payload, Loan) {
-        let (len, claims) = (self.len, self.claims.clone());
+        let (len, claims, hashed) = (self.len, self.claims.clone(), self.hashed.clone());
         let loan = Loan(Arc::new(Mutex::new(Some(self))));
         let lent = Lent {
             loan: loan.clone(),
             taken: None,
         };
-        (Payload::new(lent, len, claims), loan)
+        let lent = Payload {
+            hashed,
+            ..Payload::new(lent, len, claims)
+        };
+        (lent, loan)
     }
 
     pub async fn next(&mut self) -> Option<Result<Bytes, PayloadError>> {
         std::future::poll_fn(|cx| self.poll_piece(cx)).await
     }
 
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, PayloadError>>> {
+    pub(super) fn poll_piece(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, PayloadError>>> {
         let next = ready!(self.source.poll_next(cx));
         if let (Some(progress), Some(piece)) = (&self.progress, &next) {
             progress.record(piece);

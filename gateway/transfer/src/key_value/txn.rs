@@ -52,7 +52,7 @@ pub struct BatchArgs {
 }
 
 pub async fn txn(args: TxnArgs, output: Output) -> Result<(), Failure> {
-    // Never retried: the first attempt may have changed the result of the checks.
+    // Retried only with an idempotency key: the first attempt may have changed the result of the checks.
     let sent = send("/kv/v1/_txn", &args.file, &args.target, ClientCall::once).await?;
     show(&sent, output)
 }
@@ -91,7 +91,9 @@ async fn send(
         .path(path)
         .header("content-type", "application/json")
         .content(CallBody::Bytes(Bytes::from(text)), None);
-    let Results { results } = client.send_json(with(call)).await?;
+    let Results { results } = client
+        .send_json(client.repeatable(with(call)).await)
+        .await?;
     Ok(WriteReport { writes, results })
 }
 
@@ -136,14 +138,17 @@ fn read(file: &Path) -> Result<String, Failure> {
     Ok(text.into_owned())
 }
 
-/// Describes each write as `put KEY` or `delete KEY`. Empty if the document is invalid; the server
+/// Describes each write as `put KEY`, `delete KEY` or `renew KEY`. Empty if the document is invalid; the server
 /// reports why.
 fn writes_of(text: &str) -> Vec<String> {
     let document: Value = serde_json::from_str(text).unwrap_or_default();
     let writes = document["do"].as_array().into_iter().flatten();
     let what = |write: &Value| {
         let of = |verb: &str| Some(format!("{verb} {}", write[verb].as_str()?.escape_debug()));
-        of("put").or_else(|| of("delete")).unwrap_or_default()
+        ["put", "delete", "renew"]
+            .into_iter()
+            .find_map(of)
+            .unwrap_or_default()
     };
     writes.map(what).collect()
 }

@@ -70,6 +70,11 @@ pub async fn run(args: DeleteArgs, output: Output) -> Result<(), Failure> {
     // S3 reports a missing object only to a conditional request.
     let call = match args.if_match.as_deref() {
         None => call.header("if-match", "*"),
+        revision if has_revision => {
+            client
+                .repeatable(call.header_if("if-match", revision))
+                .await
+        }
         etag => call.header_if("if-match", etag),
     };
     let deleted = match client.send(call).await {

@@ -148,7 +148,7 @@ impl ObjectUpload<'_> {
             .content(content, Some(self.progress()));
         let call = self.conditions(call);
         let (headers, _) = match &self.key_value {
-            Some(client) => client.send(call).await?,
+            Some(client) => client.send(client.repeatable(call).await).await?,
             None => self.with_bucket(|| self.client.send(call.clone())).await?,
         };
         Ok(etag_of(&headers))

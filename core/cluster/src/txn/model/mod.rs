@@ -218,7 +218,13 @@ impl Model {
                 })),
                 data.len(),
             ),
-            CoordinatorStep::Commit => (Some(Body::Commit(wire::Commit { txn: name })), 0),
+            CoordinatorStep::Commit => (
+                Some(Body::Commit(wire::Commit {
+                    txn: name,
+                    receipt: None,
+                })),
+                0,
+            ),
             CoordinatorStep::Abort => (
                 Some(Body::Aborted(wire::Aborted {
                     txn: Some(txn.to_row()),

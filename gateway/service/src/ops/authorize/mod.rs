@@ -17,6 +17,7 @@ mod explain;
 mod lookup;
 mod missing_key;
 mod move_gate;
+pub(super) mod receipts;
 mod rules;
 mod service;
 mod suspension;
@@ -56,7 +57,7 @@ pub(super) use upload::{
 
 use crate::ops::version::{acl_of, tags_of};
 use crate::ops::{OpContext, OpError};
-use crate::store::{Bucket, GatewayStore, Version};
+use crate::store::{Bucket, ChangeFilter, FeedToken, Follower, GatewayStore, KvError, Version};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::identity::Identities;
 use crate::tenancy::tenant::own_name;
@@ -87,6 +88,16 @@ impl GuardedStore {
     /// The store, for a request whose pass was verified.
     pub fn for_move(&self, _: &minikv_model::object::moving::MovePass) -> &GatewayStore {
         &self.store
+    }
+
+    /// For a watch whose bucket does not exist yet.
+    pub async fn feed_now(&self) -> Result<FeedToken, KvError> {
+        self.store.kv().feed_now().await
+    }
+
+    /// For such a watch, which must not reveal the changes.
+    pub fn follow(&self, filter: ChangeFilter, after: FeedToken) -> Follower {
+        self.store.follow(filter, after)
     }
 
     pub fn end_watches(&self) {
