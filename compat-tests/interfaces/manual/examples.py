@@ -50,6 +50,7 @@ EXCLUDED = [
     ("guides/from-minio.md", "--iam --dry-run", "needs MinIO"),
     *(("guides/from-minio.md", marker, "needs MinIO; see other_stores/moving") for marker in ["--address 127.0.0.1:9200", "--address :9000 --console-address 127", "--delete-source --dry-run", "--delete-source --yes"]),
     ("guides/from-minio.md", "iam export", "needs MinIO"),
+    ("guides/from-minio.md", "systemctl stop minikv", "needs systemd"),
     ("operations/server.md", "packaging/build.sh", "builds and installs a system package"),
     ("operations/server.md", "alias minikv-as", "needs systemd"),
     ("operations/upgrade.md", "before-upgrade", "needs systemd, and installs a system package"),
