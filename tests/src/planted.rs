@@ -202,6 +202,15 @@ pub static ALL: &[PlantedBug] = &[
     bug("silence-is-an-abort", "a commit without a response counts as aborted", Unit("cluster", "txn::coordinator::tests::commit_with_unknown_outcome_is_never_proposed_again")),
     bug("written-over-an-intent", "a write ignores the intent on its key", Unit("state", "tests::transactions::intent_blocks_other_writes_until_it_is_decided"))
         .edit("core/state/src/apply_context.rs", "intent_of(write_target, &current)?", "None"),
+    // Receipts
+    bug("repeat-applied-again", "a request is applied although it has a receipt", Simulation("--clients repeats"))
+        .edit("core/state/src/receipts.rs", "if «self.has_receipt(request)?» {", "false"),
+    bug("failure-leaves-no-receipt", "a request whose condition has failed can succeed when it is repeated", Unit("state", "tests::receipts::late_attempt_cannot_succeed_after_its_condition_has_failed"))
+        .edit("core/state/src/apply.rs", "applying.keep_failure(body, &refusal)?", "()"),
+    bug("commit-ignores-a-receipt", "a transaction commits although another attempt has recorded a failure", Unit("state", "tests::receipts::commit_is_aborted_if_another_attempt_has_left_a_receipt"))
+        .edit("core/state/src/txn_decision.rs", "self.has_receipt(receipt)?", "false"),
+    bug("receipt-expires-early", "a receipt expires after five minutes", Unit("state", "tests::receipts::receipt_lasts_ten_whole_minutes_and_then_frees_its_space"))
+        .edit("core/state/src/receipts.rs", "saturating_sub(«PERIODS_KEPT»)", "1"),
     // Change feed
     bug("change-position-by-sequence", "a change is positioned in the feed where its version got its sequence, not where it became visible", Unit("state", "tests::changes::transaction_appears_in_the_feed_when_it_becomes_visible"))
         .edit("core/state/src/changes.rs", "keys::change(«self.group.index», ordinal)", "change.revision >> 12"),

@@ -15,6 +15,8 @@ pub enum ClientKind {
     Limits,
     /// Hold locks with TTLs: `locks`.
     Locks,
+    /// Repeat each write with one request ID: `repeats`.
+    Repeats,
     /// Follow the change feed: `watchers`.
     Watchers,
     /// Start uploads and finish them late or never: `abandoned_uploads`.
@@ -23,12 +25,13 @@ pub enum ClientKind {
     Downloads,
 }
 
-pub(super) const ALL: [(&str, ClientKind); 8] = [
+pub(super) const ALL: [(&str, ClientKind); 9] = [
     ("objects", ClientKind::Objects),
     ("versions", ClientKind::Versions),
     ("buckets", ClientKind::Buckets),
     ("limits", ClientKind::Limits),
     ("locks", ClientKind::Locks),
+    ("repeats", ClientKind::Repeats),
     ("watchers", ClientKind::Watchers),
     ("quitters", ClientKind::AbandonedUploads),
     ("downloads", ClientKind::Downloads),

@@ -10,7 +10,7 @@
 //! ```text
 //!   nodes, operator, trace, logs                      the cluster, its membership changes, the event trace
 //!   client_kinds, clients, objects, listings,         the clients
-//!     versions, buckets, limits, locks, abandoned_uploads, history
+//!     versions, buckets, limits, locks, repeats, abandoned_uploads, history
 //!   bucket_snapshots                                  clients of snapshots, and their audit
 //!   downloads                                         slow readers after the faults
 //!   standby                                           a standby that follows, and is promoted
@@ -50,6 +50,7 @@ pub mod objects;
 pub mod operator;
 pub mod raft_events;
 pub mod rare_states;
+mod repeats;
 pub mod request_steps;
 pub mod restore_accidents;
 mod restores;
@@ -91,6 +92,7 @@ use self::nodes::Nodes;
 use self::operator::Operator;
 use self::raft_events::RaftEvents;
 use self::rare_states::RareState;
+use self::repeats::Repeats;
 use self::request_steps::RequestSteps;
 use self::standby::StandbySite;
 use self::storm::Storm;
@@ -268,6 +270,7 @@ async fn simulation(seed: u64, plan: SimulationPlan) -> SimulationOutcome {
         buckets: buckets.clone(),
         limits: limits.clone(),
         locks: locks.clone(),
+        repeats: Repeats::new(clients.clone()),
         watchers: watchers_of_changes,
         count,
         raft_events,
@@ -419,6 +422,7 @@ struct Simulation {
     buckets: Buckets,
     limits: Limits,
     locks: Locks,
+    repeats: Repeats,
     watchers: Watchers,
     /// The number of object clients.
     count: u64,
@@ -457,6 +461,10 @@ impl Simulation {
         if self.plan.clients.has(ClientKind::Locks) {
             self.make_bucket(locks::BUCKET).await?;
             self.locks.prepare().await?;
+        }
+        if self.plan.clients.has(ClientKind::Repeats) {
+            self.make_bucket(repeats::BUCKET).await?;
+            self.repeats.prepare().await?;
         }
         if self.plan.clients.has(ClientKind::Watchers) {
             self.watchers.prepare().await?;
@@ -573,6 +581,10 @@ impl Simulation {
         }
         self.nothing_is_left().await?;
         self.read_everything().await?;
+        if self.plan.clients.has(ClientKind::Repeats) {
+            let broken = self.repeats.finish().await?;
+            self.outcome.broken.extend(broken);
+        }
         if self.plan.clients.has(ClientKind::Watchers) {
             self.until("all copies are at the same entry", || {
                 self.all_at_same_index()
@@ -644,6 +656,12 @@ impl Simulation {
         if self.plan.clients.has(ClientKind::Locks) {
             for number in 1..=locks::COUNT {
                 let client = self.locks.clone().client(rng("lock", number), stop());
+                working.push(task::spawn(client));
+            }
+        }
+        if self.plan.clients.has(ClientKind::Repeats) {
+            for number in 1..=repeats::COUNT {
+                let client = self.repeats.clone().client(rng("repeats", number), stop());
                 working.push(task::spawn(client));
             }
         }

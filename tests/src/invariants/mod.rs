@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   during the simulation      agreement, boots, copies;  memberships (who votes)
-//!   responses to clients       linearizable, pairs, versioned, bucket_incarnations, limits, locks, feed;  order (the search that they share)
+//!   responses to clients       linearizable, pairs, versioned, bucket_incarnations, limits, locks, repeats, feed;  order (the search that they share)
 //!   after the faults           leftovers, pairs, chunks, packs, usage, progress
 //!   without faults             elections
 //! ```
@@ -23,5 +23,6 @@ pub mod order;
 pub mod packs;
 pub mod pairs;
 pub mod progress;
+pub mod repeats;
 pub mod usage;
 pub mod versioned;

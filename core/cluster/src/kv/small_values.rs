@@ -22,9 +22,12 @@ use super::Kv;
 use crate::chunk::{fetch, get};
 use crate::group::Group;
 use crate::shard::put_queue::QueuedPut;
-use crate::shard::shared_entry::{MAX_SHARED_VALUE_BYTES, SharedEntry, max_shared_value, written};
+use crate::shard::shared_entry::{MAX_SHARED_VALUE_BYTES, SharedEntry, written};
 
 const CONCURRENT_READS: usize = 16;
+/// Values in a shared entry cannot move to drives. Up to this size, an entry of their own would cost
+/// a batch more than their bytes do.
+const MAX_BATCHED_WITH_DRIVES: usize = 2 << 10;
 
 /// An unconditional put.
 pub struct SmallPut {
@@ -39,7 +42,12 @@ type Piece = (usize, u32, u32, u64);
 impl Kv {
     /// The longest value that shares an entry with others.
     pub fn small_value_limit(&self) -> usize {
-        max_shared_value(self.router().drives.exist()).min(self.inner.inline_bytes)
+        let limit = if self.router().drives.exist() {
+            MAX_BATCHED_WITH_DRIVES
+        } else {
+            MAX_SHARED_VALUE_BYTES
+        };
+        limit.min(self.inner.inline_bytes)
     }
 
     /// Shares a round with concurrent puts, if there are any.

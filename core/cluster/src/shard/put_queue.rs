@@ -27,11 +27,13 @@ use minikv_storage::log::WriteKind;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::shared_entry::{OpenEntry, SharedResult, max_shared_value};
+use super::shared_entry::{MAX_SHARED_VALUE_BYTES, OpenEntry, SharedResult};
 use crate::group::Group;
 
 /// For larger values, the cost of a round is small beside that of their bytes.
 pub(crate) const MAX_QUEUED_BYTES: usize = 16 << 10;
+/// Larger values may move to drives, which values in a shared entry cannot.
+const MAX_SHARED_WITH_DRIVES: usize = 1 << 10;
 /// Bounds the wait behind a slow or distant group.
 const MAX_COMMIT_WAIT: Duration = Duration::from_millis(30);
 const MAX_LINGER: Duration = Duration::from_millis(10);
@@ -161,7 +163,12 @@ impl PutQueues {
         put: (&NewVersion, &[u8]),
         has_drives: bool,
     ) -> (ActivePut<'_>, QueuedPut) {
-        let is_shared = put.1.len() <= max_shared_value(has_drives);
+        let max_shared = if has_drives {
+            MAX_SHARED_WITH_DRIVES
+        } else {
+            MAX_SHARED_VALUE_BYTES
+        };
+        let is_shared = put.1.len() <= max_shared;
         let bucket = target.bucket;
         let (first_round, queued) = self.update(bucket, |queue| {
             queue.active += 1;

@@ -18,8 +18,6 @@ use crate::group::Group;
 
 /// Two such values fill a short entry.
 pub(crate) const MAX_SHARED_VALUE_BYTES: usize = 4 << 10;
-/// Larger values are worth moving to drives, which values in a shared entry cannot.
-const MAX_SHARED_WITH_DRIVES: usize = 2 << 10;
 /// An entry's space is freed only when its last value is deleted. This bounds the waste.
 const PAYLOAD_BYTES_PER_WRITE: usize = 128;
 
@@ -28,15 +26,6 @@ pub(crate) type SharedResult = Option<Result<Option<Written>, KvError>>;
 
 /// A put's version and value, or `None` for a delete.
 pub(crate) type SharedWrite<'a> = Option<(&'a NewVersion, &'a [u8])>;
-
-/// The longest value that shares an entry with others.
-pub(crate) fn max_shared_value(has_drives: bool) -> usize {
-    if has_drives {
-        MAX_SHARED_WITH_DRIVES
-    } else {
-        MAX_SHARED_VALUE_BYTES
-    }
-}
 
 #[derive(Default)]
 pub(crate) struct SharedEntry {

@@ -19,6 +19,7 @@ pub(crate) mod put_round;
 pub(crate) mod quota;
 pub(crate) mod raft;
 pub(crate) mod read;
+pub(crate) mod receipts;
 pub(crate) mod recover_drives;
 pub(crate) mod rejected_start;
 pub(crate) mod simulated;

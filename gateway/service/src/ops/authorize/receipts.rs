@@ -1,6 +1,6 @@
 //! What requests with an idempotency key need from the store, besides their writes.
 //!
-//! Always true: a receipt's ID is derived from its caller, so nobody else can look it up.
+//! Always true: a receipt's ID is derived from its caller, so no other caller can look it up.
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::PrincipalRole;
