@@ -12,10 +12,11 @@ import importlib
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from harness import free_port
 from kv import VALUE
@@ -68,6 +69,10 @@ ETCD = Protocol(
 )
 
 
+def channel(port: int) -> Any:
+    return GRPC.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)])
+
+
 @dataclass
 class Cluster:
     protocol: Protocol
@@ -78,7 +83,7 @@ class Cluster:
         """One for each node."""
 
         def sender(port: int) -> Callable[[bytes], bytes]:
-            call = GRPC.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]).unary_unary(method)
+            call = channel(port).unary_unary(method)
             return lambda request: bytes(call(request, metadata=self.protocol.metadata, timeout=60, wait_for_ready=True))
 
         return [sender(port) for port in self.ports]
@@ -100,17 +105,23 @@ def start_etcd(stack: ExitStack, binary: str, home: Path) -> Cluster:
     return Cluster(ETCD, ports, pids)
 
 
-def measure(cluster: Cluster, method: str, requests: list[bytes], clients: int, seconds: float, min_response: int = 0) -> str:
-    """The requests together cover each key once."""
+@contextmanager
+def load_command(cluster: Cluster, method: str, requests: list[bytes], clients: int, seconds: float, min_response: int = 0) -> Iterator[list[str]]:
+    """Yields the command line of the load generator."""
     shortest, longest = (ALL_WRITTEN, ALL_WRITTEN) if method == MINIKV.batch[0] else (min_response, 1 << 22)
-    for send in cluster.senders(method):
-        send(requests[0])
     with tempfile.NamedTemporaryFile() as file:
         file.writelines(b"\0" + len(request).to_bytes(4, "big") + request for request in requests)
         file.flush()
         addresses = ",".join(f"127.0.0.1:{port}" for port in cluster.ports)
         authorization = dict(cluster.protocol.metadata).get("authorization", "")
-        line = [str(RELEASE / "grpcload"), addresses, method, file.name, str(clients), str(seconds), authorization, f"{shortest}-{longest}"]
+        yield [str(RELEASE / "grpcload"), addresses, method, file.name, str(clients), str(seconds), authorization, f"{shortest}-{longest}"]
+
+
+def measure(cluster: Cluster, method: str, requests: list[bytes], clients: int, seconds: float, min_response: int = 0) -> str:
+    """The requests together cover each key once."""
+    for send in cluster.senders(method):
+        send(requests[0])
+    with load_command(cluster, method, requests, clients, seconds, min_response) as line:
         before = {pid: cpu_seconds(pid) for pid in cluster.pids}
         calls, elapsed = subprocess.check_output(line, text=True).split()
     keys = int(calls) * len(KEYS) / len(requests)
