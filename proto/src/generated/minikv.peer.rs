@@ -270,6 +270,9 @@ pub struct Appended {
     /// The receiver's disk is below the soft mark.
     #[prost(bool, tag = "5")]
     pub disk_full: bool,
+    /// The receiver serves a watch, so it should learn of each commit at once.
+    #[prost(bool, tag = "150")]
+    pub watched: bool,
 }
 /// Nested message and enum types in `Appended`.
 pub mod appended {
@@ -855,6 +858,10 @@ pub struct Rows {
     /// A state retained by an earlier response, or 0 for a new one.
     #[prost(uint64, tag = "3")]
     pub moment: u64,
+    /// If not 0, the receiver first waits for up to a second until its change feed has a change of this
+    /// entry or a later one. Once it has, the state need not be as new as the request. Release 0.6 does not wait.
+    #[prost(uint64, tag = "150")]
+    pub await_change: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Scan {

@@ -7,6 +7,7 @@ mod changes;
 mod clocks;
 mod consensus;
 mod copies;
+mod events;
 mod full_disks;
 pub mod gateways;
 mod leaving;

@@ -14,6 +14,7 @@
 //! | `command`, `session`, `propose`, `forward` | a command is committed once, whichever node is leader |
 //! | `read`, `confirm`, `term_requests` | linearizable reads on any replica |
 //! | `remote`, `remote_rows`, `read_views` | reads through another node, and the replica that serves them |
+//! | `remote_feed` | following the change feed of a remote group |
 //! | `list` | pages of listings, computed on a replica |
 //! | `other_nodes` | which node to use when this one cannot serve a request |
 //! | `checkpoint`, `install`, `leader_checkpoint`, `damaged_log` | checkpoints and purges, snapshots from a leader, starting with a damaged log |
@@ -55,6 +56,7 @@ pub mod read;
 mod read_views;
 pub mod registry;
 pub mod remote;
+pub(crate) mod remote_feed;
 mod remote_rows;
 pub(crate) mod session;
 pub mod term_requests;

@@ -13,8 +13,8 @@
 //! Elsewhere: reading through other nodes (`remote`), proposing through them (`forward`).
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
@@ -26,6 +26,7 @@ use super::Group;
 use super::cluster_cache::ClusterCache;
 use super::confirm::ConfirmHints;
 use super::leader_search::{self, LeaderSearch};
+use super::remote_rows::RemoteRows;
 use super::term_requests::TermRequests;
 use crate::raft::handle::RaftHandle;
 use crate::replica::peers::{PeerError, Peers};
@@ -61,6 +62,8 @@ pub struct OtherNodes {
     leader_search: LeaderSearch,
     pub(super) confirm_hints: ConfirmHints,
     pub(super) hedges: Semaphore,
+    /// See `remote_feed`.
+    pub(super) feed: Mutex<Weak<Mutex<RemoteRows>>>,
 }
 
 impl OtherNodes {
@@ -82,6 +85,7 @@ impl OtherNodes {
             leader_search: LeaderSearch::default(),
             confirm_hints: ConfirmHints::new(term_requests),
             hedges: Semaphore::new(MAX_HEDGED_READS),
+            feed: Mutex::default(),
         }
     }
 

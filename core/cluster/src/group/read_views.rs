@@ -138,11 +138,14 @@ impl Group {
                 ..answer.rows
             });
         }
-        self.confirm_read().await?;
+        let is_poll = asked.await_change != 0;
+        if !is_poll || !self.await_change(asked.await_change).await {
+            self.confirm_read().await?;
+        }
         let view = self.replica.indexed_view();
         let RowsResponse { mut rows, is_full } = rows_of(&*view, &asked).map_err(unreadable)?;
         rows.applied = self.replica.applied();
-        if is_full {
+        if is_full && !is_poll {
             rows.moment = self.read_views.hold(Arc::from(view), delay());
         }
         Ok(rows)

@@ -210,15 +210,19 @@ impl Group {
     }
 
     /// Like `query`, but reads the local replica, if any, in its current state. The result may be
-    /// stale, but never older than what `query` has returned on this node.
+    /// stale, but never older than what `query` has returned on this node, except for the change feed
+    /// (`remote_feed`).
     pub(crate) async fn query_stale<T>(
         &self,
         look: impl Fn(&dyn View) -> Result<T, EngineError>,
     ) -> Result<T, KvError> {
-        match self.is_older_than_answers() {
-            false => look(&*self.replica.view()).map_err(unreadable),
-            true => Box::pin(self.query(look)).await,
+        if !self.is_older_than_answers() {
+            return look(&*self.replica.view()).map_err(unreadable);
         }
+        if let Some(found) = self.look_at_feed(&look) {
+            return found.map_err(unreadable);
+        }
+        Box::pin(self.query(look)).await
     }
 
     /// Fetches the `missing` rows from the held view. If that is not possible, fetches them and all

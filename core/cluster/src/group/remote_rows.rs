@@ -6,7 +6,8 @@
 //!   second response, appended:      k l m n o p q      one scan
 //! ```
 //! Always true:
-//! * all rows come from one view. If the view changes, the read starts over without rows;
+//! * all rows of a read come from one view. If the view changes, the read starts over without rows.
+//!   Only the change feed, whose rows never change, is continued in later views (`remote_feed`);
 //! * a result that was computed while rows were missing must be discarded, because a row that was
 //!   not fetched looks like one that does not exist.
 //!
@@ -33,6 +34,14 @@ pub(crate) struct MissingRows {
 }
 
 impl MissingRows {
+    /// These keys, and the first `most` rows of a range.
+    pub fn new(gets: impl Into<BTreeSet<Bytes>>, range: (Bytes, Bytes), most: u32) -> MissingRows {
+        MissingRows {
+            gets: gets.into(),
+            scans: BTreeMap::from([(range, most)]),
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.gets.is_empty() && self.scans.is_empty()
     }
@@ -49,6 +58,7 @@ impl MissingRows {
             gets: self.gets.iter().cloned().collect(),
             scans: self.scans.iter().map(scan).collect(),
             moment: view,
+            await_change: 0,
         }
     }
 }
@@ -90,6 +100,13 @@ impl Scan {
 impl RemoteRows {
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Where rows that were appended to the range that ends at `to` begin. `None` unless its earlier
+    /// rows are all here, and take less than `max_bytes`.
+    pub fn continuation(&self, to: &[u8], max_bytes: usize) -> Option<Bytes> {
+        let scan = self.scans.get(to)?.first()?;
+        (scan.ended && self.bytes < max_bytes).then(|| scan.next())
     }
 
     /// Runs `look` on these rows. The result counts only if no row was missing.

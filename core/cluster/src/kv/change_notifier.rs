@@ -3,19 +3,23 @@
 //!
 //! ```text
 //!   a group with a local replica ── applied an entry ──┐
-//!   a remote group ──────────────── every 100 ms ──────┴──> has the end of its feed moved? ──> wake all readers
+//!   a remote group ──────────────── a replica responds ┴──> has the end of its feed moved? ──> wake all readers
 //! ```
 //! Always true:
 //! * a reader is woken by any change that it did not see before it started waiting;
-//! * nothing is polled while there are no readers.
+//! * nothing is polled while there are no readers;
+//! * only a reader that wants each change at once adds to the cost of a write. Without one, readers
+//!   are woken at intervals, and the leader may hold back commits (`raft::held_commits`).
+//!
+//! Elsewhere: waiting for a remote group (`group::remote_feed`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{Either, join_all};
-use minikv_base::env::task::race;
-use minikv_base::env::{clock, task};
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::task::{self, race};
 use minikv_base::erased::{Erased, WeakErased};
 use minikv_base::ids::GroupId;
 use minikv_state::read;
@@ -23,20 +27,26 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{Inner, Kv};
+use crate::group::remote_feed::RemoteFeed;
 
-/// The polling interval for a group without a local replica.
+/// The polling interval for a remote group, unless its replica waits for a change.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// Each group wakes readers at most once in this time.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
+/// Without urgent readers, each group wakes readers at most once in this time.
+const BATCH_PAUSE: Duration = Duration::from_millis(10);
 /// How often the other replicas are queried. This is needed because a partitioned or removed
 /// replica stops applying entries without knowing it.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
+/// Bounds how often a reader that calls `pause` reads, whatever the write rate.
+const PAUSE_PER_READ: Duration = Duration::from_micros(250);
+const MAX_IDLE_CREDIT: Duration = Duration::from_millis(4);
 
 /// A node's watcher of the change feed.
 #[derive(Default)]
 pub struct FeedWatcher {
     /// Every reader has a clone.
     news: Arc<FeedSignal>,
+    /// Every reader that wants each change at once has a clone.
+    urgency: Arc<()>,
     is_running: Mutex<bool>,
 }
 
@@ -59,9 +69,28 @@ impl FeedSignal {
 pub struct ChangeNotifier {
     news: Arc<FeedSignal>,
     seen: u64,
+    urgency: Option<Arc<()>>,
+    paused_until: Instant,
 }
 
 impl ChangeNotifier {
+    /// For a reader that can wait a tenth of a second for a change, which makes writes cheaper.
+    #[must_use]
+    pub fn batched(mut self) -> ChangeNotifier {
+        self.urgency = None;
+        self
+    }
+
+    /// Pauses after a read. Recent idle time counts toward the pause, because a timer takes at least a
+    /// millisecond, which would otherwise be added to every part of a transaction.
+    pub async fn pause(&mut self, pause: Duration) {
+        let now = clock::now();
+        self.paused_until = self.paused_until.max(now - MAX_IDLE_CREDIT) + PAUSE_PER_READ + pause;
+        if self.paused_until > now {
+            clock::sleep_until(self.paused_until).await;
+        }
+    }
+
     /// Waits until there may be new changes since the previous call returned, or since the notifier
     /// was created.
     pub async fn wait(&mut self) {
@@ -83,16 +112,26 @@ impl Kv {
         // before it exits.
         let news = look_out.news.clone();
         let seen = news.count.load(Ordering::SeqCst);
+        let urgency = Some(look_out.urgency.clone());
         let mut is_running = look_out.is_running.lock();
         if !*is_running {
             *is_running = true;
             task::spawn(run(Erased::downgrade(&self.inner)));
         }
-        ChangeNotifier { news, seen }
+        ChangeNotifier {
+            news,
+            seen,
+            urgency,
+            paused_until: clock::now() - MAX_IDLE_CREDIT,
+        }
     }
 }
 
 impl FeedWatcher {
+    fn is_urgent(&self) -> bool {
+        Arc::strong_count(&self.urgency) > 1
+    }
+
     /// Whether no readers remain. If so, this watcher must exit, and the next reader starts a new
     /// one.
     fn ends(&self) -> bool {
@@ -145,11 +184,15 @@ async fn other_groups(kv: &WeakErased<Inner>, known: &[GroupId]) -> Option<Vec<G
 /// Notifies readers whenever the end of one group's feed moves.
 async fn look_out(kv: WeakErased<Inner>, id: GroupId) {
     let (mut known, mut applied, mut sure_at) = (None, 0, clock::now());
+    let mut remote = RemoteFeed::default();
     loop {
         let looked_at = clock::now();
-        let group = match kv.upgrade().map(|kv| kv.router.groups.get(id)) {
-            Some(Ok(group)) => group,
-            Some(Err(_)) => {
+        let found = kv
+            .upgrade()
+            .map(|kv| (kv.router.groups.get(id), kv.look_out.is_urgent()));
+        let (group, is_urgent) = match found {
+            Some((Ok(group), is_urgent)) => (group, is_urgent),
+            Some((Err(_), _)) => {
                 clock::sleep(LOOK_INTERVAL).await;
                 continue;
             }
@@ -160,9 +203,20 @@ async fn look_out(kv: WeakErased<Inner>, id: GroupId) {
             applied = group.replica.applied();
             sure_at = looked_at;
         }
-        let end = match sure_at.elapsed() < CONFIRM_INTERVAL {
-            true => group.query_stale(read::end_of_feed).await,
-            false => {
+        if is_urgent {
+            group.note_watched();
+        }
+        let polled = match known {
+            Some(end) if is_urgent && group.is_remote() => group.poll_feed(&mut remote, end).await,
+            _ => None,
+        };
+        let end = if polled.is_some() {
+            Ok(polled)
+        } else {
+            remote.clear();
+            if sure_at.elapsed() < CONFIRM_INTERVAL {
+                group.query_stale(read::end_of_feed).await
+            } else {
                 sure_at = looked_at;
                 group.query(read::end_of_feed).await
             }
@@ -174,15 +228,22 @@ async fn look_out(kv: WeakErased<Inner>, id: GroupId) {
             known = end;
             let Some(kv) = kv.upgrade() else { return };
             kv.look_out.news.signal();
+            if is_urgent && group.is_remote() {
+                continue;
+            }
         }
         // Nothing is applied locally for a remote group.
-        let interval = if group.is_remote() || group.is_older_than_answers() {
-            LOOK_INTERVAL
+        let deadline = if group.is_remote() || group.is_older_than_answers() {
+            polled.map_or_else(clock::now, |_| looked_at) + LOOK_INTERVAL
         } else {
-            LOOK_INTERVAL.max(CONFIRM_INTERVAL.saturating_sub(sure_at.elapsed()))
+            (clock::now() + LOOK_INTERVAL).max(sure_at + CONFIRM_INTERVAL)
         };
-        _ = clock::timeout(interval, activity).await;
+        _ = clock::timeout_at(deadline, activity).await;
         drop(group);
-        clock::sleep_until(looked_at + SHORTEST_PAUSE).await;
+        if is_urgent {
+            task::yield_now().await;
+        } else {
+            clock::sleep_until(looked_at + BATCH_PAUSE).await;
+        }
     }
 }

@@ -84,6 +84,8 @@ pub(super) struct ReplicatedGroupState {
     /// The term and time of this member's last transfer request.
     pub last_transfer: Mutex<Option<(u64, Instant)>>,
     pub sleep: SleepState,
+    /// See `held_commits`.
+    pub watched_at: Mutex<Option<Instant>>,
     pub may_campaign: AtomicBool,
     /// See `quorum_return`.
     pub is_probing: AtomicBool,
@@ -156,6 +158,7 @@ impl RaftHandle {
                 pace: pace.clone(),
                 last_transfer: Mutex::default(),
                 sleep: SleepState::new(pace.clone()),
+                watched_at: Mutex::default(),
                 may_campaign: AtomicBool::new(may_campaign),
                 is_probing: AtomicBool::new(false),
                 room: room.clone(),

@@ -6,10 +6,13 @@
 //!
 //! Always true:
 //! * nothing is held unless writes have recently overlapped, so a single client is not affected;
+//! * nothing is held for a follower that serves a watch, which it reports in its responses;
 //! * only the commit of entries with inline data is held. Uploads wait for other entries to be applied
 //!   on followers;
 //! * holding an append has the same effect as a slow network, and dropping it that of a lost message.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, Stream, StreamExt};
@@ -19,10 +22,12 @@ use openraft::raft::AppendEntriesRequest;
 
 use super::types::{RaftEntry, Types};
 
-/// Also the longest added delay of a watch that a follower serves.
 pub(crate) const MAX_HOLD: Duration = Duration::from_millis(20);
 /// How long a group counts as busy after two of its entries were uncommitted at the same time.
 const BUSY_FOR: Duration = Duration::from_millis(200);
+/// How long a follower counts as watched after the last look at its change feed, which a watch repeats
+/// every second.
+pub(super) const WATCHED_FOR: Duration = Duration::from_secs(2);
 
 type Append = AppendEntriesRequest<Types>;
 
@@ -63,20 +68,22 @@ impl SentAppends {
 /// Omits the appends without entries that a later append replaces in time.
 pub(super) fn merge_commits(
     appends: impl Stream<Item = Append> + Send + Unpin + 'static,
+    is_watched: Arc<AtomicBool>,
 ) -> BoxStream<'static, Append> {
-    let state = (appends.fuse(), SentAppends::default());
+    let state = (appends.fuse(), SentAppends::default(), is_watched);
     Box::pin(stream::unfold(
         state,
-        |(mut appends, mut sent)| async move {
+        |(mut appends, mut sent, is_watched)| async move {
             let mut append = appends.next().await?;
             let now = clock::now();
             while sent.may_hold(&append, now)
+                && !is_watched.load(Ordering::Relaxed)
                 && let Ok(Some(next)) = clock::timeout_at(now + MAX_HOLD, appends.next()).await
             {
                 append = next;
             }
             sent.record(&append, now);
-            Some((append, (appends, sent)))
+            Some((append, (appends, sent, is_watched)))
         },
     ))
 }
@@ -116,7 +123,7 @@ mod tests {
                     it.leader_commit.map_or(0, |id| id.index),
                 )
             };
-            merge_commits(Box::pin(appends))
+            merge_commits(Box::pin(appends), Arc::default())
                 .map(describe)
                 .collect()
                 .await

@@ -1,10 +1,12 @@
 //! Handles openraft's messages from other members.
 
+use minikv_base::env::clock;
 use minikv_proto::peer::{self, peer_request, reply};
 use openraft::raft::{AppendEntriesRequest, AppendError};
 
 use super::RaftError;
 use super::handle::RaftHandle;
+use super::held_commits::WATCHED_FOR;
 use super::pace::LeaderLatency;
 use super::runtime::paced;
 use super::state_machine::received_snapshot;
@@ -48,7 +50,21 @@ impl RaftHandle {
         if was_acknowledged && matches!(response, Err(AppendError::Conflict { .. })) {
             self.note_lost_entries();
         }
-        Ok(appended_out(response, self.fsync_ms(), self.is_disk_full()))
+        let watched_at = self.among.as_ref().and_then(|it| *it.watched_at.lock());
+        let status = peer::Appended {
+            fsync_ms: self.fsync_ms(),
+            disk_full: self.is_disk_full(),
+            watched: watched_at.is_some_and(|at| at.elapsed() < WATCHED_FOR),
+            ..peer::Appended::default()
+        };
+        Ok(appended_out(response, status))
+    }
+
+    /// Records that a watch waits for this member to apply entries.
+    pub(crate) fn note_watched(&self) {
+        if let Some(among) = &self.among {
+            *among.watched_at.lock() = Some(clock::now());
+        }
     }
 
     /// Commits an entry that the leader of `term` has proposed and reported as committed, through the

@@ -13,6 +13,7 @@
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, Either};
@@ -71,6 +72,8 @@ pub(super) struct Connection {
     pace: Arc<Pace>,
     room: Arc<MemberDiskSpace>,
     acknowledgements: Arc<Acknowledgements>,
+    /// From the member's last response. See `held_commits`.
+    is_watched: Arc<AtomicBool>,
 }
 
 impl RaftNetworkFactory<Types> for RaftNetwork {
@@ -85,6 +88,7 @@ impl RaftNetworkFactory<Types> for RaftNetwork {
             pace: self.pace.clone(),
             room: self.room.clone(),
             acknowledgements: self.acknowledgements.clone(),
+            is_watched: Arc::default(),
         }
     }
 }
@@ -107,6 +111,7 @@ impl Connection {
             reply::What::Appended(appended) => {
                 self.pace.heard(self.to, appended.fsync_ms);
                 self.room.heard(self.to, appended.disk_full);
+                self.is_watched.store(appended.watched, Ordering::Relaxed);
             }
             reply::What::Voted(voted) => self.pace.heard(self.to, voted.fsync_ms),
             _ => {}
@@ -172,7 +177,7 @@ impl RaftNetworkV2<Types> for Connection {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
-        let appends = merge_commits(input);
+        let appends = merge_commits(input, self.is_watched.clone());
         stream_append_sequential(self, appends, option)
     }
 

@@ -123,17 +123,12 @@ pub(super) fn append_in(append: peer::Append) -> io::Result<AppendEntriesRequest
     })
 }
 
+/// Adds the outcome to `appended`, which has the member's status.
 pub(super) fn appended_out(
     response: AppendResult<Types>,
-    fsync_ms: u32,
-    disk_full: bool,
+    mut appended: peer::Appended,
 ) -> reply::What {
     use peer::appended::Outcome;
-    let mut appended = peer::Appended {
-        fsync_ms,
-        disk_full,
-        ..peer::Appended::default()
-    };
     let outcome = match response {
         // openraft accepts all entries of a request or none.
         Ok(_) => Outcome::All,
@@ -305,7 +300,12 @@ mod tests {
             Err(AppendError::HigherVote(raft_vote(9, 3, false))),
         ] {
             assert_eq!(
-                appended_in(appended_out(response.clone(), 3, false), previous, last).unwrap(),
+                appended_in(
+                    appended_out(response.clone(), peer::Appended::default()),
+                    previous,
+                    last
+                )
+                .unwrap(),
                 response
             );
         }

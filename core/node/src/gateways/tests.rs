@@ -137,7 +137,7 @@ fn gateway_cannot_vote_change_the_cluster_or_read_its_ca() {
         let rows = peer::Rows {
             gets: gets.to_vec(),
             scans: scans.collect(),
-            moment: 0,
+            ..peer::Rows::default()
         };
         serves_clients(directory, &What::Rows(rows))
     };

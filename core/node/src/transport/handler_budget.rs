@@ -3,7 +3,7 @@
 //! Always true:
 //! * a request over the budget is rejected before its handler starts, so it can safely be resent;
 //! * requests of Raft, snapshots, backups and checks are never rejected. Their senders limit them;
-//! * object data cannot use up the budget of commands and lookups.
+//! * neither object data nor requests that wait for a change can use up the budget of commands and lookups.
 //!
 //! Elsewhere: the senders' windows, which normally keep a node well below this budget (`window`).
 
@@ -23,6 +23,7 @@ const MIN_BYTES: usize = 16 << 10;
 pub(super) struct HandlerBudget {
     bulk: Arc<Semaphore>,
     other: Arc<Semaphore>,
+    polls: Arc<Semaphore>,
 }
 
 pub(super) struct Busy;
@@ -34,6 +35,7 @@ impl Default for HandlerBudget {
         HandlerBudget {
             bulk: Arc::new(Semaphore::new(bytes)),
             other: Arc::new(Semaphore::new(bytes / 2)),
+            polls: Arc::new(Semaphore::new(bytes / 2)),
         }
     }
 }
@@ -46,6 +48,7 @@ impl HandlerBudget {
         len: usize,
     ) -> Result<Option<OwnedSemaphorePermit>, Busy> {
         let budget = match request {
+            Request::Peer(peer_request::What::Rows(rows)) if rows.await_change != 0 => &self.polls,
             Request::Peer(peer_request::What::Rows(_)) if request.lane() == TrafficClass::Bulk => {
                 &self.bulk
             }

@@ -270,7 +270,7 @@ pub fn change(index: u64, ordinal: u32) -> Bytes {
 }
 
 /// The changes in the order of the log, from this one on.
-pub(crate) fn changes_from(index: u64, ordinal: u32) -> KeyRange {
+pub fn changes_from(index: u64, ordinal: u32) -> KeyRange {
     let all = Key::new(SPACE, CHANGE, 0).range();
     KeyRange {
         from: change(index, ordinal),

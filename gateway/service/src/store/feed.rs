@@ -174,9 +174,7 @@ async fn run(tail: Weak<Tail>, mut news: ChangeNotifier) {
             }
         };
         drop(reader);
-        if !pause.is_zero() {
-            clock::sleep(pause).await;
-        }
+        news.pause(pause).await;
         if !more {
             // If nothing changes, wake up to check for followers.
             let _ = clock::timeout(CHECK_INTERVAL, news.wait()).await;
