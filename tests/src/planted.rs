@@ -204,7 +204,7 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/state/src/apply_context.rs", "intent_of(write_target, &current)?", "None"),
     // Receipts
     bug("repeat-applied-again", "a request is applied although it has a receipt", Simulation("--clients repeats"))
-        .edit("core/state/src/receipts.rs", "if «self.has_receipt(request)?» {", "false"),
+        .edit("core/state/src/receipts.rs", "self.ledger.get(&key)?.is_some()", "false"),
     bug("failure-leaves-no-receipt", "a request whose condition has failed can succeed when it is repeated", Unit("state", "tests::receipts::late_attempt_cannot_succeed_after_its_condition_has_failed"))
         .edit("core/state/src/apply.rs", "applying.keep_failure(body, &refusal)?", "()"),
     bug("commit-ignores-a-receipt", "a transaction commits although another attempt has recorded a failure", Unit("state", "tests::receipts::commit_is_aborted_if_another_attempt_has_left_a_receipt"))

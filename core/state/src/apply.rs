@@ -107,6 +107,7 @@ fn run(applying: &mut ApplyContext, entry: &Entry, body: &Body) -> Result<ApplyR
     };
     let admitted = applying.admit_requests(body);
     let applied = admitted.and_then(|()| {
+        applying.admit_renewals(body)?;
         let done = apply_rules(applying, Command::decode(body))?;
         applying.keep_success(body, &done)?;
         applying.book()?;

@@ -157,6 +157,8 @@ impl ApplyContext<'_> {
             // The commit records the result of a `Pending`.
             _ => return Ok(()),
         };
+        // Receipts may use up the operations that are left for trimming the change feed.
+        self.changes.is_long_entry |= requests.len() > 1;
         for (at, request) in requests.iter().enumerate() {
             let own = match requests {
                 [_] => revisions.clone(),

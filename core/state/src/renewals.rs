@@ -12,9 +12,25 @@ use minikv_base::types::{Refusal, Written};
 use minikv_proto::{entry as wire, row};
 
 use super::apply_context::{ApplyContext, Stop, written};
+use super::entry::Body;
 use super::ttl::check_ttl;
 
 impl ApplyContext<'_> {
+    /// Stops while another transaction holds a key that the entry renews, even only to check it. That
+    /// transaction may renew it too, and would then overwrite the newer TTL.
+    pub(crate) fn admit_renewals(&mut self, body: &Body) -> Result<(), Stop> {
+        if let Body::Transact(wire::Transact { part, .. })
+        | Body::Prepare(wire::Prepare { part, .. })
+        | Body::Pending(wire::Pending { own: part, .. }) = body
+        {
+            for renewal in part.iter().flat_map(|part| &part.renewals) {
+                let target = self.write_target(renewal.target.as_ref())?;
+                self.current(&target)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Validates the renewals of a part, and adds their results to those of its writes. Returns the
     /// timers for `start_timers`.
     pub(crate) fn plan_renewals(

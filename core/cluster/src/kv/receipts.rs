@@ -49,13 +49,14 @@ impl Kv {
     }
 
     /// Records a result that no write records: a failed check, or none. Fails with
-    /// `Refused(Repeated)` if the request has a receipt.
+    /// `Refused(Repeated)` if the request has a receipt, and on a full disk if it `only_puts`.
     pub fn keep_receipt<'a>(
         &'a self,
         bucket: BucketId,
         key: &'a Bytes,
         request: &'a IdempotentRequest,
         failed: Option<u32>,
+        only_puts: bool,
     ) -> BoxFuture<'a, Result<(), KvError>> {
         Box::pin(async move {
             let group = self.router().route(bucket, key)?.group;
@@ -63,7 +64,12 @@ impl Kv {
                 failed,
                 ..receipts::to_wire(request)
             });
-            match group.propose(body, &[], WriteKind::Releasing).await? {
+            let kind = if only_puts {
+                WriteKind::Ordinary
+            } else {
+                WriteKind::Releasing
+            };
+            match group.propose(body, &[], kind).await? {
                 ApplyResult::Done(_) => Ok(()),
                 ApplyResult::Refused(refusal) => Err(refusal.into()),
                 ApplyResult::TryAgain(again) => Err(still_in_the_way(again)),

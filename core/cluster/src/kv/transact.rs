@@ -165,8 +165,10 @@ impl Planner<'_> {
         if let Err(KvError::Refused(Refusal::CheckFailed(check))) = written
             && let Some((bucket, key, request)) = self.request().filter(|_| !is_one_entry)
         {
-            let failed = Some(check);
-            self.kv.keep_receipt(bucket, key, request, failed).await?;
+            let kept = self
+                .kv
+                .keep_receipt(bucket, key, request, Some(check), false);
+            kept.await?;
         }
         let written = written?;
         let mut answers = vec![None; self.writes.len()];

@@ -178,7 +178,11 @@ impl<'a> BatchCall<'a> {
             };
             writes.push((&*name.bucket, &*name.key, action));
         }
-        let Err((at, error)) = self.batch.keep_receipt(&writes, &attempt.request).await else {
+        let only_puts = self.writes.iter().all(Write::is_put);
+        let kept = self
+            .batch
+            .keep_receipt(&writes, &attempt.request, only_puts);
+        let Err((at, error)) = kept.await else {
             return Ok(());
         };
         let name = &self.writes[at].name;

@@ -118,16 +118,18 @@ pub fn has_idempotency_keys(ctx: &OpContext) -> bool {
     ops::knows_version(ctx, ClusterVersion::V20)
 }
 
-/// Fails unless the cluster has version 20, which `feature` needs.
+/// Fails unless the cluster has version 20, which `feature` needs to write this key.
 pub(super) fn require_version<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
+    name: &'a KeyName,
     feature: &'a str,
 ) -> BoxFuture<'a, Result<(), KvCallError>> {
     Box::pin(async move {
         let version = ClusterVersion::V20;
-        let is_reached = ops::reach_version(ctx, caller, version).await;
-        if is_reached.map_err(|error| KvCallError::of(error, &"the cluster version"))? {
+        let bucket = name.bucket();
+        let is_reached = ops::reach_version(ctx, caller, (&bucket, &name.key), version).await;
+        if is_reached.map_err(|error| KvCallError::of(error, name))? {
             return Ok(());
         }
         let what = format!("{feature} needs cluster version {version}; nothing was changed");
@@ -148,7 +150,7 @@ impl Attempt {
             return Ok(None);
         };
         let attempt = Box::new(Attempt::new(caller, key, name, describe));
-        require_version(ctx, caller, "Idempotency-Key").await?;
+        require_version(ctx, caller, name, "Idempotency-Key").await?;
         Ok(Some(attempt))
     }
 

@@ -171,8 +171,8 @@ pub async fn transact(
     counted.await.map_err(KvCallError::rate_limited)?;
     let caller = &caller.saying(CallParams::default());
     let attempt = begin_attempt(ctx, caller, "transaction", checks, writes).await?;
-    if writes.iter().any(Write::is_renewal) {
-        require_version(ctx, caller, "a renewal in a transaction").await?;
+    if let Some(renewal) = writes.iter().find(|write| write.is_renewal()) {
+        require_version(ctx, caller, &renewal.name, "a renewal in a transaction").await?;
     }
     let request = || Transact {
         checks: checks.iter().map(key_check).collect(),

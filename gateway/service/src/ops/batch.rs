@@ -130,13 +130,16 @@ impl<'a> Batch<'a> {
         &self,
         writes: &[(&str, &str, Action)],
         request: &IdempotentRequest,
+        only_puts: bool,
     ) -> Result<(), (usize, OpError)> {
         for (at, &(name, key, action)) in writes.iter().enumerate() {
             if let Some(bucket) = self.buckets.get(name)
                 && let Ok(store) = bucket.store_for(action, Some(key))
             {
                 let bytes = Bytes::copy_from_slice(key.as_bytes());
-                let kept = store.kv().keep_receipt(bucket.id, &bytes, request, None);
+                let kept = store
+                    .kv()
+                    .keep_receipt(bucket.id, &bytes, request, None, only_puts);
                 return kept
                     .await
                     .map_err(|error| (at, OpError::kv(error, name, key)));
