@@ -211,7 +211,12 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/state/src/txn_decision.rs", "self.has_receipt(receipt)?", "false"),
     bug("receipt-expires-early", "a receipt expires after five minutes", Unit("state", "tests::receipts::receipt_lasts_ten_whole_minutes_and_then_frees_its_space"))
         .edit("core/state/src/receipts.rs", "saturating_sub(«PERIODS_KEPT»)", "1"),
+    bug("views-are-not-compared", "a multi-key read combines views of its groups without comparing their stamps", Unit("node", "tests::transactions::readers_see_whole_transactions_and_finish_under_constant_load")),
+    bug("late-commit-is-shown", "a multi-key read shows a transaction although one of its views precedes the prepare", Unit("node", "tests::transactions::readers_see_whole_transactions_and_finish_under_constant_load")),
+    bug("contender-never-reserves", "a request that transactions keep overtaking makes no reservation", Unit("node", "tests::transactions::constantly_checked_key_can_be_written_and_expires")),
     // Change feed
+    bug("entries-are-not-held", "a page of the feed counts as whole although part of a transaction has not been read", Unit("node", "tests::transactions::whole_pages_keep_coming_under_constant_load_and_after_resuming_elsewhere")),
+    bug("settled-before-finish", "a watch's first mark ignores committed transactions that a group has not applied", Unit("node", "tests::transactions::settled_token_follows_every_part_of_an_acknowledged_transaction")),
     bug("change-position-by-sequence", "a change is positioned in the feed where its version got its sequence, not where it became visible", Unit("state", "tests::changes::transaction_appears_in_the_feed_when_it_becomes_visible"))
         .edit("core/state/src/changes.rs", "keys::change(«self.group.index», ordinal)", "change.revision >> 12"),
     bug("token-skips-a-group", "a token skips a group's changes that did not fit in the page", Integration("members::reads::small_pages_of_the_change_feed_skip_no_change")),

@@ -545,6 +545,7 @@ fn serve_peers(
 
 fn new_kv(host: &GroupHost) -> Kv {
     Kv::new(Inner {
+        feed_summaries: Default::default(),
         router: host.router.clone(),
         store: host.storage.store.clone(),
         chunk_bytes: host.options.limits.chunk_bytes,

@@ -401,7 +401,7 @@ pub(super) fn is_owned_at(vshard: &row::Vshard, epoch: u64) -> bool {
 /// The lowest bits of a sequence count the versions of one entry.
 const SEQ_SHIFT: u32 = 12;
 
-/// The transaction that holds a key.
+/// The transaction that holds a key. Of several, the one that came last, and so probably ends last.
 pub(super) fn intent_of(
     write_target: &WriteTarget,
     current: &row::Current,
@@ -410,8 +410,9 @@ pub(super) fn intent_of(
         return Ok(None);
     };
     let txn = intent
-        .txn
-        .as_ref()
+        .sharers
+        .last()
+        .or(intent.txn.as_ref())
         .ok_or(Malformed("intent"))
         .and_then(TxnRef::of_row);
     txn.map(Some)

@@ -10,7 +10,7 @@ use std::fmt;
 use minikv_base::ids::{BucketId, StageId, TenantId, UploadId, VersionId};
 use minikv_base::types::content::{Malformed, upload_name};
 use minikv_base::types::{
-    AccountId, Bucket, BucketLock, Deleted, QuotaAmount, Refusal, Versioning, Written,
+    AccountId, Bucket, BucketLock, Deleted, FeedToken, QuotaAmount, Refusal, Versioning, Written,
 };
 use minikv_proto::entry::{self as wire, done::What, refused, try_again};
 use minikv_proto::row;
@@ -47,6 +47,8 @@ pub enum Done {
     Txn(TxnState),
     /// One result for each write, in order. `None` is a delete that created no delete marker.
     Transacted(Vec<Option<Written>>),
+    /// Like `Transacted`, with the position of the entry, for `row::Txn::prepared`.
+    Prepared(Vec<Option<Written>>, FeedToken),
     /// The usage of an account.
     Usage(row::Usage),
     /// A new id or revision.
@@ -160,15 +162,8 @@ impl Done {
             Done::Bucket(bucket) => What::Bucket(bucket_to_row(bucket)),
             Done::More(more) => What::More(*more),
             Done::Txn(state) => What::Txn(state.to_row() as i32),
-            Done::Transacted(writes) => What::Transacted(wire::Transacted {
-                written: writes
-                    .iter()
-                    .map(|w| {
-                        w.as_ref()
-                            .map_or_else(wire::Written::default, written_to_wire)
-                    })
-                    .collect(),
-            }),
+            Done::Transacted(writes) => transacted_to_wire(writes, None),
+            Done::Prepared(writes, at) => transacted_to_wire(writes, Some(at)),
             Done::Usage(usage) => What::Usage(*usage),
             Done::Number(number) => What::Number(*number),
         };
@@ -192,13 +187,14 @@ impl Done {
             What::Bucket(bucket) => Done::Bucket(bucket_of_row(bucket)?),
             What::More(more) => Done::More(more),
             What::Txn(state) => Done::Txn(TxnState::of_row(state)?),
-            What::Transacted(writes) => Done::Transacted(
-                writes
-                    .written
-                    .iter()
-                    .map(|w| (w.id.len() == 16).then(|| written_of_wire(w)))
-                    .collect(),
-            ),
+            What::Transacted(done) => {
+                let written = |w: &wire::Written| (w.id.len() == 16).then(|| written_of_wire(w));
+                let written = done.written.iter().map(written).collect();
+                match &done.prepared {
+                    Some(at) => Done::Prepared(written, FeedToken::from_row(Some(at))?),
+                    None => Done::Transacted(written),
+                }
+            }
             What::Usage(usage) => Done::Usage(usage),
             What::Number(number) => Done::Number(number),
         })
@@ -246,6 +242,14 @@ impl TryAgain {
             Why::NotYet(_) => TryAgain::NotYet,
         })
     }
+}
+
+fn transacted_to_wire(writes: &[Option<Written>], prepared: Option<&FeedToken>) -> What {
+    let written = |w: &Option<Written>| w.as_ref().map(written_to_wire).unwrap_or_default();
+    What::Transacted(wire::Transacted {
+        written: writes.iter().map(written).collect(),
+        prepared: prepared.map(FeedToken::to_row),
+    })
 }
 
 fn refusal_to_wire(refusal: &Refusal) -> wire::Refused {

@@ -7,7 +7,8 @@
 //!   change   520 521 523 523' 530 ... 700     by index of the entry, and by number within it
 //! ```
 //! Always true, from the entry that enables the feed:
-//! * an entry that writes, removes, tags or locks versions adds a row for each; nothing else does;
+//! * an entry that writes, removes, tags or locks versions adds a row for each; nothing else does,
+//!   except for placeholders (`note_absent`);
 //! * a row is keyed by the index of the entry that made the change visible. The version's sequence
 //!   number may be much older, because a transaction takes it when it prepares;
 //! * a change's `before` equals the previous change's `after`, so a reader can prove that it missed
@@ -45,6 +46,8 @@ pub(super) struct NewChanges {
     /// Whether the feed is enabled. `None`: not checked yet.
     are_kept: Option<bool>,
     rows: Vec<row::Change>,
+    /// `row::Txn::prepared`, if the entry finishes a two-phase commit.
+    pub txn: Option<row::FeedToken>,
     /// Whether the entry may exceed the limit on engine operations (`transact::MAX_INLINE_PUTS`).
     pub is_long_entry: bool,
 }
@@ -61,6 +64,7 @@ impl NewChanges {
             },
             are_kept: None,
             rows: Vec::new(),
+            txn: None,
             is_long_entry: false,
         }
     }
@@ -84,6 +88,7 @@ impl ApplyContext<'_> {
             Some(known) => row::Feed {
                 limit: keep.limit,
                 records_uncovered: known.records_uncovered || keep.record_uncovered,
+                records_contents: known.records_contents || keep.record_contents,
                 ..known
             },
             None => row::Feed {
@@ -92,6 +97,7 @@ impl ApplyContext<'_> {
                 rows: 0,
                 limit: keep.limit,
                 records_uncovered: keep.record_uncovered,
+                records_contents: keep.record_contents,
             },
         };
         self.ledger.put_row(keys::feed(), &feed)?;
@@ -148,6 +154,18 @@ impl ApplyContext<'_> {
         // `meta` field.
         if !write_target.origin.is_empty() {
             change.meta = Preserved::strip(&written.meta);
+            // Permissions may depend on tags, which are not recorded.
+            if kind == ChangeKind::Put && written.tags.is_empty() {
+                let kind = written
+                    .content
+                    .as_ref()
+                    .and_then(|content| content.kind.clone());
+                let has_parts = matches!(kind, Some(row::content::Kind::Upload(_)));
+                change.content = (!has_parts).then_some(row::Content {
+                    kind,
+                    shared: false,
+                });
+            }
         }
         self.changes.rows.push(change);
         Ok(())
@@ -210,6 +228,16 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
+    /// Records a placeholder for a transaction's delete of an absent key. A watcher must not receive
+    /// the transaction before the change that removed the key.
+    pub(crate) fn note_absent(&mut self, write_target: &WriteTarget) -> Result<(), Stop> {
+        if self.keeps_changes(write_target.vshard)? {
+            let change = self.change(write_target, ChangeKind::Delete, &row::Version::default());
+            self.changes.rows.push(change);
+        }
+        Ok(())
+    }
+
     fn change(
         &self,
         write_target: &WriteTarget,
@@ -226,6 +254,7 @@ impl ApplyContext<'_> {
             size: version.size,
             etag: version.etag.clone(),
             time_ms: self.now_ms,
+            txn: self.changes.txn.clone(),
             origin: match Preserved::read(&version.meta) {
                 Some(preserved) => preserved.followed_by(&Preserved::strip(&write_target.origin)),
                 None => write_target.origin.clone(),
@@ -251,6 +280,9 @@ impl ApplyContext<'_> {
             for change in &mut changes {
                 change.set_uncovered(Uncovered::Unspecified);
             }
+        }
+        if !feed.records_contents {
+            changes.iter_mut().for_each(|change| change.content = None);
         }
         for (ordinal, change) in (0..).zip(&changes) {
             self.ledger

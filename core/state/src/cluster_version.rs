@@ -26,6 +26,7 @@
 //!   version 19  suspended tenants
 //!   version 20  moves from MinIO
 //!                receipts; renewals in transactions; sequences of writes
+//!                shared checks, reservations and positions of transactions (`txn_order`)
 //! ```
 //! This build may write everything up to version 19 from its start, because every store migrates to
 //! that version (`node::migration`).
@@ -84,7 +85,23 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         })
         | Body::Pending(wire::Pending {
             own: Some(part), ..
-        }) if part.is_sequence || !part.renewals.is_empty() => ClusterVersion::V20,
+        }) if part.age_ms != 0
+            || !part.reserve.is_empty()
+            || part.is_sequence
+            || !part.renewals.is_empty() =>
+        {
+            ClusterVersion::V20
+        }
+        Body::Commit(wire::Commit {
+            prepared: Some(_), ..
+        })
+        | Body::Finish(wire::Finish {
+            prepared: Some(_), ..
+        })
+        | Body::KeepChanges(wire::KeepChanges {
+            record_contents: true,
+            ..
+        }) => ClusterVersion::V20,
         _ if !receipts::requests_of(body).is_empty() => ClusterVersion::V20,
         _ => ClusterVersion::OLDEST,
     }

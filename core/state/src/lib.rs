@@ -61,6 +61,7 @@ mod tags;
 pub mod transact;
 pub mod ttl;
 mod txn_decision;
+pub mod txn_order;
 mod upload;
 mod usage;
 mod version;

@@ -6,10 +6,11 @@
 use bytes::Bytes;
 use minikv_base::ids::{BucketId, VShard};
 use minikv_base::types::ListRequest;
-use minikv_proto::listing::{Line, Page};
+use minikv_proto::listing::{IntentRow, Line, Page};
 use minikv_proto::row;
 use minikv_storage::engine::skip_scan::SkipScan;
 use minikv_storage::engine::{EngineError, View};
+use prost::Message;
 
 use super::key_index::KeyState;
 use super::keys::{self, KeyRange};
@@ -17,7 +18,7 @@ use super::list::{
     MAX_BYTES_PER_PAGE, MAX_ROWS_PER_PAGE, RollUp, Stopped, line_bytes, page_size, prefix_line,
     visible_row,
 };
-use super::read::Decisions;
+use super::read::{self, Decisions};
 use super::write_set::{damaged, decode};
 
 /// A page with more lines is probably full, so it is allocated at once.
@@ -28,6 +29,8 @@ pub(super) struct IndexListing<'a> {
     pub bucket: BucketId,
     pub request: &'a ListRequest,
     pub decisions: &'a Decisions,
+    /// See `GroupListing::is_atomic`.
+    pub is_atomic: bool,
 }
 
 impl IndexListing<'_> {
@@ -79,6 +82,27 @@ impl IndexListing<'_> {
                 None if lines_before == max && state == KeyState::Object => {
                     page.truncated = true;
                     break;
+                }
+                None if self.is_atomic && state == KeyState::Intent => {
+                    let row_key = keys::current(VShard::of(self.bucket, &key), self.bucket, &key);
+                    let current: row::Current = read::row(self.view, &row_key)?.unwrap_or_default();
+                    if current
+                        .intent
+                        .as_ref()
+                        .is_some_and(|intent| intent.write.is_some())
+                    {
+                        bytes += key.len() + current.encoded_len();
+                        page.intents.push(IntentRow {
+                            key: key.clone(),
+                            current: Some(current),
+                        });
+                        if bytes > MAX_BYTES_PER_PAGE {
+                            (page.truncated, page.passed) = (true, Some(key));
+                            break;
+                        }
+                    } else {
+                        self.add_versions(&key, below_seq, max + 1, &mut page.lines)?;
+                    }
                 }
                 None => self.add_versions(&key, below_seq, max + 1, &mut page.lines)?,
             }

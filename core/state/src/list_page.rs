@@ -13,9 +13,9 @@ use prost::Message;
 use super::intent::{TxnRef, TxnState, txn_id, txn_name};
 use super::list::Stopped;
 use super::list_index::IndexListing;
-use super::read::{self, Decisions, Lookup, version_of_row};
+use super::read::{self, Candidates, Decisions, Lookup, version_of_row};
 use super::write_set::damaged;
-use super::{key_index, list_versions};
+use super::{key_index, list_versions, txn_order};
 
 /// Everything that determines a group's page.
 #[derive(Clone, Debug)]
@@ -25,15 +25,27 @@ pub struct GroupListing {
     pub bucket: BucketId,
     pub request: ListRequest,
     pub decisions: Decisions,
+    /// Whether the page has a stamp, and lists its undecided keys separately (`take_intents`). Only
+    /// for requests without delimiter and versions.
+    pub is_atomic: bool,
 }
 
 impl GroupListing {
     pub fn read(&self, view: &dyn View) -> Result<Page, EngineError> {
+        let mut page = self.read_lines(view)?;
+        if self.is_atomic {
+            page.stamp = Some(txn_order::stamp(view, &[self.bucket])?);
+        }
+        Ok(page)
+    }
+
+    fn read_lines(&self, view: &dyn View) -> Result<Page, EngineError> {
         let indexed = IndexListing {
             view,
             bucket: self.bucket,
             request: &self.request,
             decisions: &self.decisions,
+            is_atomic: self.is_atomic,
         };
         // The index covers all shards that the group was formed with, and shards never move.
         if key_index::is_complete(view)? && indexed.is_cheaper_than_merge(self.vshards.len())? {
@@ -55,6 +67,26 @@ impl GroupListing {
         let page =
             list_versions::merge_shards(view, &self.vshards, self.bucket, request, decisions);
         unless_stopped(page)
+    }
+
+    /// Takes the undecided keys out of the result of `read`, except those that the next page has too.
+    pub fn take_intents(&self, page: &mut Page) -> Result<Vec<(Bytes, Candidates)>, EngineError> {
+        let last = page
+            .passed
+            .as_ref()
+            .or(page.lines.last().map(|line| &line.key));
+        let mut intents = Vec::new();
+        for row in std::mem::take(&mut page.intents) {
+            if !page.truncated || Some(&row.key) <= last {
+                let (vshard, current) = (
+                    VShard::of(self.bucket, &row.key),
+                    row.current.unwrap_or_default(),
+                );
+                let candidates = Candidates::from_row(vshard, self.bucket, &row.key, current)?;
+                intents.push((row.key, candidates));
+            }
+        }
+        Ok(intents)
     }
 
     /// Converts the result of `read`.
@@ -119,6 +151,7 @@ impl GroupListing {
             versions: request.versions,
             decisions: decisions.collect(),
             confirmed: None,
+            is_atomic: self.is_atomic,
         }
     }
 
@@ -145,6 +178,7 @@ impl GroupListing {
                 versions: wire.versions,
             },
             decisions,
+            is_atomic: wire.is_atomic,
         })
     }
 }
@@ -176,7 +210,7 @@ pub fn shorten(page: &mut Page, max_bytes: usize) {
 }
 
 /// Where the next page begins after one that ended with `item`.
-pub(super) fn point_after(item: &ListItem, versions: bool) -> ListPoint {
+pub fn point_after(item: &ListItem, versions: bool) -> ListPoint {
     let (after, after_version) = match item {
         ListItem::Version(version) => (&version.key, versions.then_some(version.id)),
         ListItem::Prefix(prefix) => (prefix, None),

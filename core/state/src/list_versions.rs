@@ -26,6 +26,7 @@ pub fn page(
     decisions: &Decisions,
 ) -> Result<Lookup<ListPage>, EngineError> {
     let listing = GroupListing {
+        is_atomic: false,
         vshards: vshards.to_vec(),
         bucket,
         request: request.clone(),

@@ -3,7 +3,8 @@
 //!
 //! An intent is stored in its key's row, one per key. It holds everything that the commit needs:
 //! the finished version with its sequence number, its data (this entry's payload, or a stage that
-//! the transaction holds) and its quota reservation. So a commit cannot fail.
+//! the transaction holds) and its quota reservation. So a commit cannot fail. Transactions that only
+//! check a key share its intent.
 //!
 //! Always true:
 //! * A key with an intent does not change until its transaction is decided.
@@ -18,10 +19,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use minikv_base::ids::{BucketId, GroupId, StageId, TxnId, VShard};
 use minikv_base::types::content::Malformed;
-use minikv_base::types::{Refusal, Written};
+use minikv_base::types::{FeedToken, Refusal};
 use minikv_proto::{entry as wire, row};
 
-use super::apply_context::{ApplyContext, Stop, WriteTarget, intent_of, unsupported, written};
+use super::apply_context::{ApplyContext, Stop, WriteTarget, unsupported, written};
 use super::apply_result::{Done, TryAgain};
 use super::claim::stage_room;
 use super::content::of_row;
@@ -33,6 +34,9 @@ use super::usage::Delta;
 use super::version::VersionRef;
 use super::write_set::{damaged, decode};
 
+/// Bounds the row of a key that many transactions check.
+const MAX_SHARERS: usize = 255;
+
 impl ApplyContext<'_> {
     pub fn prepare(&mut self, prepare: &wire::Prepare) -> Result<Done, Stop> {
         if self.command.is_none() {
@@ -43,7 +47,7 @@ impl ApplyContext<'_> {
             return Ok(Done::Nothing);
         }
         let part = prepare.part.as_ref().ok_or(Malformed("no part"))?;
-        Ok(Done::Transacted(self.prepare_part(&txn, part)?))
+        self.prepare_part(&txn, part)
     }
 
     /// Writes the intents of one part. Returns the versions that its writes will create.
@@ -51,11 +55,13 @@ impl ApplyContext<'_> {
         &mut self,
         txn: &TxnRef,
         part: &wire::TxnPart,
-    ) -> Result<Vec<Option<Written>>, Stop> {
-        check_part(part)?;
-        for (number, check) in part.checks.iter().enumerate() {
-            self.check(number, check)?;
+    ) -> Result<Done, Stop> {
+        if !part.reserve.is_empty() {
+            self.reserve(txn, &part.reserve)?;
+            return Ok(Done::Nothing);
         }
+        check_part(part)?;
+        self.check_all(part)?;
         let pieces = inline_pieces(part);
         self.share_payload(pieces)?;
         let mut keys_held: BTreeSet<(u64, Bytes)> = BTreeSet::new();
@@ -95,7 +101,11 @@ impl ApplyContext<'_> {
             let target = check.target.as_ref().ok_or(Malformed("no target"))?;
             if keys_held.insert((target.bucket, target.key.clone())) {
                 let write_target = self.write_target(Some(target))?;
-                let current = self.current(&write_target)?;
+                let current = self.current_for_check(&write_target, part)?;
+                let intent = current.intent.as_ref();
+                if intent.is_some_and(|intent| intent.sharers.len() >= MAX_SHARERS) {
+                    self.current(&write_target)?;
+                }
                 self.lay_intent(&write_target, current, txn, None, 0)?;
             }
         }
@@ -111,9 +121,13 @@ impl ApplyContext<'_> {
             close_bucket: part.close_bucket,
             prepared_ms: self.now_ms,
             renewals: self.plan_renewals(part, &mut answers)?,
+            reserved_buckets: Vec::new(),
         };
         self.ledger.put_row(keys::prepared(txn.id), &prepared)?;
-        Ok(answers)
+        if !part.writes.is_empty() && part.age_ms != 0 {
+            return Ok(Done::Prepared(answers, self.note_prepared()?));
+        }
+        Ok(Done::Transacted(answers))
     }
 
     fn lay_intent(
@@ -124,12 +138,18 @@ impl ApplyContext<'_> {
         write: Option<row::intent::Write>,
         ttl_ms: u64,
     ) -> Result<(), Stop> {
-        current.intent = Some(row::Intent {
-            txn: Some(txn.to_row()),
-            write,
-            ttl_ms,
-            origin: write_target.origin.clone(),
-        });
+        match &mut current.intent {
+            Some(shared) => shared.sharers.push(txn.to_row()),
+            None => {
+                current.intent = Some(row::Intent {
+                    txn: Some(txn.to_row()),
+                    write,
+                    ttl_ms,
+                    origin: write_target.origin.clone(),
+                    sharers: Vec::new(),
+                })
+            }
+        }
         self.put_current(write_target, &current)?;
         self.bucket_or_new(write_target.bucket)?.intents += 1;
         Ok(())
@@ -176,13 +196,20 @@ impl ApplyContext<'_> {
         Ok(version)
     }
 
-    /// Applies the intents of a prepared part, or removes them.
-    pub(crate) fn finish_part(&mut self, id: TxnId, committed: bool) -> Result<(), Stop> {
+    /// Applies the intents of a prepared part, or removes them. `positions` is `row::Txn::prepared`.
+    pub(crate) fn finish_part(
+        &mut self,
+        id: TxnId,
+        committed: bool,
+        positions: Option<&row::FeedToken>,
+    ) -> Result<(), Stop> {
         let key = keys::prepared(id);
         let Some(prepared) = self.ledger.row::<row::Prepared>(&key)? else {
             return Ok(());
         };
         self.charges.must_fit = true;
+        self.changes.txn = positions.cloned();
+        let mut written_buckets = BTreeSet::new();
         for held in &prepared.keys {
             let bucket = BucketId(held.bucket);
             let mut write_target = WriteTarget {
@@ -196,12 +223,10 @@ impl ApplyContext<'_> {
                 preserved: None,
             };
             let mut current = self.current_row(&write_target)?;
-            if intent_of(&write_target, &current)?.is_none_or(|txn| txn.id != id) {
-                return Err(
-                    damaged(&write_target.current(), "a prepared key without its intent").into(),
-                );
-            }
-            let intent = current.intent.take().unwrap_or_default();
+            let intent = take_intent(&mut current, id).ok_or_else(|| {
+                damaged(&write_target.current(), "a prepared key without its intent")
+            })?;
+            written_buckets.extend(intent.write.is_some().then_some(held.bucket));
             write_target.origin = intent.origin;
             match intent.write {
                 Some(row::intent::Write::Put(version)) => {
@@ -214,7 +239,12 @@ impl ApplyContext<'_> {
                             self.put_current(&write_target, &current)?;
                             self.remove(&write_target, current, gone)?;
                         }
-                        None => self.put_current(&write_target, &current)?,
+                        None => {
+                            self.put_current(&write_target, &current)?;
+                            if positions.is_some() {
+                                self.note_absent(&write_target)?;
+                            }
+                        }
                     }
                 }
                 _ => self.put_current(&write_target, &current)?,
@@ -224,6 +254,12 @@ impl ApplyContext<'_> {
         }
         if committed {
             self.start_timers(&prepared.renewals)?;
+        }
+        if committed && positions.is_some() {
+            self.note_applied(written_buckets, &FeedToken::from_row(positions)?)?;
+        }
+        for bucket in prepared.reserved_buckets {
+            self.end_reservation(id, bucket)?;
         }
         if prepared.close_bucket != 0 {
             self.finish_close(BucketId(prepared.close_bucket), committed)?;
@@ -325,6 +361,9 @@ impl ApplyContext<'_> {
         if self.group.id == GroupId::DIRECTORY {
             return self.finish_close_name(id, committed);
         }
+        if committed && self.ledger.get(&keys::bucket_txns(id))?.is_some() {
+            self.ledger.delete(keys::bucket_txns(id))?;
+        }
         let row = self.bucket_or_new(id)?;
         row.closing = None;
         if committed && let Some(facts) = &mut row.facts {
@@ -346,4 +385,23 @@ impl ApplyContext<'_> {
         }
         Ok(None)
     }
+}
+
+/// Takes a transaction's intent out of a row. The others that share it keep it.
+fn take_intent(current: &mut row::Current, id: TxnId) -> Option<row::Intent> {
+    let mut intent = current.intent.take()?;
+    let mut holders = Vec::from_iter(intent.txn.take());
+    holders.append(&mut intent.sharers);
+    let own = holders
+        .iter()
+        .position(|txn| txn.name == Some(txn_name(id)))?;
+    holders.remove(own);
+    if !holders.is_empty() {
+        current.intent = Some(row::Intent {
+            txn: Some(holders.remove(0)),
+            sharers: holders,
+            ..row::Intent::default()
+        });
+    }
+    Some(intent)
 }

@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use minikv_base::types::Refusal;
 use minikv_base::types::content::Malformed;
+use minikv_base::types::{FeedToken, Refusal};
 use minikv_proto::{entry as wire, row};
 
-use super::apply_context::{ApplyContext, Stop, unsupported, written};
+use super::apply_context::{ApplyContext, Stop, WriteTarget, unsupported, written};
 use super::apply_result::Done;
 use super::put::checked;
 use super::{conditions, keys};
@@ -39,11 +39,10 @@ impl ApplyContext<'_> {
         if part.close_bucket != 0 {
             return Err(unsupported("deleting a bucket in one group"));
         }
-        for (number, check) in part.checks.iter().enumerate() {
-            self.check(number, check)?;
-        }
+        self.check_all(part)?;
         let pieces = inline_pieces(part);
         self.share_payload(pieces)?;
+        let is_recorded = part.age_ms != 0 && part.writes.len() > 1;
         let mut answers = Vec::with_capacity(part.writes.len());
         for write in &part.writes {
             let write_target = self.write_target(write.target.as_ref())?;
@@ -61,13 +60,24 @@ impl ApplyContext<'_> {
                     Some(answer)
                 }
                 wire::write::Kind::Delete(_) => {
+                    let is_absent = current.version.is_none();
                     let marker = self.delete_key(&write_target, current)?;
+                    if is_recorded && is_absent && marker.is_none() {
+                        self.note_absent(&write_target)?;
+                    }
                     marker.map(|marker| written(&write_target, &marker))
                 }
             });
         }
         let timers = self.plan_renewals(part, &mut answers)?;
         self.start_timers(&timers)?;
+        if is_recorded {
+            let targets = part.writes.iter().filter_map(|write| write.target.as_ref());
+            self.note_applied(
+                targets.map(|target| target.bucket).collect(),
+                &FeedToken::default(),
+            )?;
+        }
         Ok(Done::Transacted(answers))
     }
 
@@ -82,9 +92,42 @@ impl ApplyContext<'_> {
             && self.ledger.get(&keys::key_index())?.is_some())
     }
 
-    pub fn check(&mut self, number: usize, check: &wire::Check) -> Result<(), Stop> {
+    /// Stops unless it is the part's turn and all its checks pass.
+    pub(crate) fn check_all(&mut self, part: &wire::TxnPart) -> Result<(), Stop> {
+        self.yield_to_reservations(part)?;
+        for (number, check) in part.checks.iter().enumerate() {
+            self.check(number, check, part)?;
+        }
+        Ok(())
+    }
+
+    /// Like `current`, but other checks are no obstacle.
+    pub(crate) fn current_for_check(
+        &mut self,
+        write_target: &WriteTarget,
+        part: &wire::TxnPart,
+    ) -> Result<row::Current, Stop> {
+        if part.age_ms != 0 {
+            let current = self.current_row(write_target)?;
+            if current
+                .intent
+                .as_ref()
+                .is_none_or(|intent| intent.write.is_none())
+            {
+                return Ok(current);
+            }
+        }
+        self.current(write_target)
+    }
+
+    fn check(
+        &mut self,
+        number: usize,
+        check: &wire::Check,
+        part: &wire::TxnPart,
+    ) -> Result<(), Stop> {
         let write_target = self.write_target(check.target.as_ref())?;
-        let current = self.current(&write_target)?;
+        let current = self.current_for_check(&write_target, part)?;
         let version = current
             .version
             .as_ref()

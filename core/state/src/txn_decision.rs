@@ -10,8 +10,8 @@
 //! * A record is dropped only after all participants confirmed the decision and the transaction's sequence is closed. So a late
 //!   `pending` or `commit` finds nothing and changes nothing.
 
-use minikv_base::types::Refusal;
 use minikv_base::types::content::Malformed;
+use minikv_base::types::{FeedToken, Refusal};
 use minikv_proto::{entry as wire, row};
 
 use super::apply_context::{ApplyContext, Stop, unsupported};
@@ -47,10 +47,11 @@ impl ApplyContext<'_> {
             txn: Some(txn.to_row()),
             state: row::TxnState::Pending as i32,
             deadline_ms: pending.deadline_ms,
+            prepared: None,
         };
         self.ledger.put_row(key, &record)?;
         match &pending.own {
-            Some(part) => Ok(Done::Transacted(self.prepare_part(&txn, part)?)),
+            Some(part) => self.prepare_part(&txn, part),
             None => Ok(Done::Txn(TxnState::Pending)),
         }
     }
@@ -75,8 +76,10 @@ impl ApplyContext<'_> {
                     self.keep_receipt(receipt.clone())?;
                 }
                 record.state = row::TxnState::Committed as i32;
+                FeedToken::from_row(commit.prepared.as_ref())?;
+                record.prepared = commit.prepared.clone();
                 self.ledger.put_row(key, &record)?;
-                self.finish_part(id, true)?;
+                self.finish_part(id, true, commit.prepared.as_ref())?;
             }
         }
         Ok(Done::Txn(TxnState::Committed))
@@ -107,9 +110,10 @@ impl ApplyContext<'_> {
                         txn: Some(txn.to_row()),
                         state,
                         deadline_ms,
+                        prepared: None,
                     },
                 )?;
-                self.finish_part(txn.id, false)?;
+                self.finish_part(txn.id, false, None)?;
             }
         }
         Ok(Done::Txn(TxnState::Aborted))
@@ -117,7 +121,11 @@ impl ApplyContext<'_> {
 
     /// Finishes the part of a participant.
     pub(crate) fn finish_txn(&mut self, finish: &wire::Finish) -> Result<Done, Stop> {
-        self.finish_part(txn_id(finish.txn.as_ref())?, finish.committed)?;
+        self.finish_part(
+            txn_id(finish.txn.as_ref())?,
+            finish.committed,
+            finish.prepared.as_ref(),
+        )?;
         Ok(Done::Nothing)
     }
 

@@ -37,6 +37,31 @@ async fn events(
     (found, token)
 }
 
+#[tokio::test]
+async fn both_kinds_of_watch_mark_whole_transactions() {
+    let world = World::start(&[]).await;
+    let _: PutResponse = world
+        .client
+        .call("Put", put("kv/cfg/a", "0"))
+        .await
+        .unwrap();
+    let mut plain = watch(&world.client, "now").await;
+    let asked = WatchRequest {
+        bucket: "kv".to_owned(),
+        prefix: String::new(),
+        after: "now".to_owned(),
+    };
+    let mut with_values: Streaming<WatchValuesResponse> =
+        world.client.stream("WatchValues", asked).await.unwrap();
+    // The first response has no mark if the server is slow.
+    let mut marks = [false; 2];
+    for _ in 0..2 {
+        marks[0] = marks[0] || plain.message().await.unwrap().unwrap().whole;
+        marks[1] = marks[1] || with_values.message().await.unwrap().unwrap().whole;
+    }
+    assert_eq!(marks, [true; 2]);
+}
+
 /// A client that reads a range and watches from there misses nothing, even if the connection
 /// breaks.
 #[tokio::test]

@@ -15,6 +15,7 @@ mod repeats;
 mod transactions;
 mod watch;
 mod watch_values;
+mod whole_transactions;
 
 use std::path::Path;
 

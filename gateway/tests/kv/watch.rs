@@ -47,7 +47,7 @@ impl Stream {
         line
     }
 
-    fn json(&mut self) -> Value {
+    pub(super) fn json(&mut self) -> Value {
         let line = self.line();
         serde_json::from_str(&line).unwrap_or_else(|_| panic!("{line:?} after {}", self.head))
     }
@@ -98,8 +98,9 @@ fn by_key(events: &[Value]) -> BTreeMap<String, Vec<Value>> {
     let mut of: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     for event in events {
         let (key, mut event) = (event["key"].as_str().unwrap(), event.clone());
-        // Ignore the token, which may have advanced further in other groups.
+        // Ignore the token, which may have advanced further in other groups, and where the page ended.
         event["token"] = Value::Null;
+        event["whole"] = Value::Null;
         of.entry(key.to_owned()).or_default().push(event);
     }
     of

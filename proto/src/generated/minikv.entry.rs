@@ -632,6 +632,9 @@ pub struct KeepChanges {
     /// Sets `Feed.records_uncovered`. False leaves it as it is. Needs cluster version 6.
     #[prost(bool, tag = "2")]
     pub record_uncovered: bool,
+    /// Sets `Feed.records_contents`. False leaves it as it is. Needs cluster version 20.
+    #[prost(bool, tag = "130")]
+    pub record_contents: bool,
 }
 /// Sets a new TTL on the latest version of a key and restarts its countdown, without creating a new
 /// version.
@@ -727,6 +730,21 @@ pub struct TxnPart {
     /// A key may be written several times. Only in a `Transact`.
     #[prost(bool, tag = "142")]
     pub is_sequence: bool,
+    /// When a client's transaction began. If set, its checks share their intents, it yields to older
+    /// reservations, and it is recorded for readers (`row.BucketTxns`). Needs cluster version 20.
+    #[prost(uint64, tag = "130")]
+    pub age_ms: u64,
+    /// If set, the part only makes these reservations. Needs cluster version 20.
+    #[prost(message, repeated, tag = "131")]
+    pub reserve: ::prost::alloc::vec::Vec<Reserve>,
+}
+/// See `row.Reservation`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reserve {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+    #[prost(fixed64, repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<u64>,
 }
 /// A transaction within one group, in one phase.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -755,7 +773,7 @@ pub struct Prepare {
     pub part: ::core::option::Option<TxnPart>,
 }
 /// Decides to commit, in the coordinator's group.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Commit {
     #[prost(message, optional, tag = "1")]
     pub txn: ::core::option::Option<super::row::TxnName>,
@@ -763,6 +781,9 @@ pub struct Commit {
     /// Needs cluster version 20.
     #[prost(message, optional, tag = "140")]
     pub receipt: ::core::option::Option<super::row::Receipt>,
+    /// See `row.Txn`. Needs cluster version 20.
+    #[prost(message, optional, tag = "130")]
+    pub prepared: ::core::option::Option<super::row::FeedToken>,
 }
 /// Decides to abort, in the coordinator's group. Any node may propose it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -771,12 +792,15 @@ pub struct Aborted {
     pub txn: ::core::option::Option<super::row::TxnRef>,
 }
 /// Delivers the decision to a participant.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Finish {
     #[prost(message, optional, tag = "1")]
     pub txn: ::core::option::Option<super::row::TxnName>,
     #[prost(bool, tag = "2")]
     pub committed: bool,
+    /// See `row.Txn`. Needs cluster version 20.
+    #[prost(message, optional, tag = "130")]
+    pub prepared: ::core::option::Option<super::row::FeedToken>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DropTxn {
@@ -1356,6 +1380,9 @@ pub struct Transacted {
     /// One for each write, in order.
     #[prost(message, repeated, tag = "1")]
     pub written: ::prost::alloc::vec::Vec<Written>,
+    /// This entry, if it prepared changes of a transaction with `TxnPart.age_ms`.
+    #[prost(message, optional, tag = "130")]
+    pub prepared: ::core::option::Option<super::row::FeedToken>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Refused {

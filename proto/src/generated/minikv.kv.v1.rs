@@ -268,13 +268,17 @@ pub struct WatchRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchResponse {
-    /// Empty in the first response if nothing has changed, and in a response every 10 seconds that
-    /// only advances the token.
+    /// Empty in the first response if nothing has changed, in a response that only sets `whole`, and
+    /// in a response every 10 seconds that only advances the token.
     #[prost(message, repeated, tag = "1")]
     pub events: ::prost::alloc::vec::Vec<Event>,
     /// The token for resuming after these events.
     #[prost(string, tag = "2")]
     pub token: ::prost::alloc::string::String,
+    /// All events up to here, including these, consist of whole transactions. The first such response
+    /// follows every change that was committed before the watch began.
+    #[prost(bool, tag = "3")]
+    pub whole: bool,
 }
 /// A change to a key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -348,6 +352,10 @@ pub struct WatchValuesResponse {
     pub events: ::prost::alloc::vec::Vec<ValueEvent>,
     #[prost(string, tag = "2")]
     pub token: ::prost::alloc::string::String,
+    /// All events up to here, including these, consist of whole transactions. The first such response
+    /// follows every change that was committed before the watch began.
+    #[prost(bool, tag = "3")]
+    pub whole: bool,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

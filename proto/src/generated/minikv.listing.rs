@@ -41,6 +41,9 @@ pub struct PageRequest {
     /// Set if the sender has already confirmed the read.
     #[prost(message, optional, tag = "12")]
     pub confirmed: ::core::option::Option<ReadPosition>,
+    /// Asks for `Page.stamp` and `Page.intents`. Only without delimiter and versions.
+    #[prost(bool, tag = "130")]
+    pub is_atomic: bool,
 }
 /// A commit index of this leader and term, which a majority confirmed after the listing began.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -78,6 +81,11 @@ pub struct Page {
     /// No row is newer than this entry.
     #[prost(uint64, tag = "6")]
     pub applied: u64,
+    #[prost(message, optional, tag = "130")]
+    pub stamp: ::core::option::Option<TxnStamp>,
+    /// The keys that a transaction is about to change, ascending. They have no line.
+    #[prost(message, repeated, tag = "131")]
+    pub intents: ::prost::alloc::vec::Vec<IntentRow>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Line {
@@ -92,4 +100,23 @@ pub struct Line {
     /// The TTL of the key's newest version, or 0.
     #[prost(uint64, tag = "4")]
     pub ttl_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct IntentRow {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub current: ::core::option::Option<super::row::Current>,
+}
+/// Which transactions a view of a group includes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TxnStamp {
+    /// The row `last prepare`.
+    #[prost(message, optional, tag = "1")]
+    pub prepared: ::core::option::Option<super::row::FeedToken>,
+    /// As in `row.BucketTxns`, for all buckets that were read.
+    #[prost(uint64, tag = "2")]
+    pub applied: u64,
+    #[prost(message, optional, tag = "3")]
+    pub needs: ::core::option::Option<super::row::FeedToken>,
 }

@@ -183,6 +183,9 @@ pub struct Intent {
     /// `Target.origin` of the write. Needs cluster version 7.
     #[prost(bytes = "bytes", tag = "5")]
     pub origin: ::prost::bytes::Bytes,
+    /// Further transactions that only check the key, oldest first. Needs cluster version 20.
+    #[prost(message, repeated, tag = "130")]
+    pub sharers: ::prost::alloc::vec::Vec<TxnRef>,
     #[prost(oneof = "intent::Write", tags = "2, 3")]
     pub write: ::core::option::Option<intent::Write>,
 }
@@ -577,9 +580,12 @@ pub struct Feed {
     /// New changes have `Change.uncovered`. Never cleared.
     #[prost(bool, tag = "5")]
     pub records_uncovered: bool,
+    /// New changes have `Change.content`. Never cleared. Needs cluster version 20.
+    #[prost(bool, tag = "130")]
+    pub records_contents: bool,
 }
 /// Row `change`: the effect of an entry on a key.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Change {
     #[prost(uint64, tag = "1")]
     pub bucket: u64,
@@ -625,8 +631,15 @@ pub struct Change {
     /// `Version.meta` of a PUT that has an origin. The version may be gone when the change is read.
     #[prost(bytes = "bytes", tag = "15")]
     pub meta: ::prost::bytes::Bytes,
+    /// `Txn.prepared`, if a two-phase commit made the change.
+    #[prost(message, optional, tag = "130")]
+    pub txn: ::core::option::Option<FeedToken>,
+    /// The data of a PUT that has an origin, but neither tags nor parts. This is not a reference: the
+    /// data may be gone. Only set with `Feed.records_contents`.
+    #[prost(message, optional, tag = "131")]
+    pub content: ::core::option::Option<Content>,
 }
-/// Part of a reader's token, not a row: the next unread change of a group.
+/// A position in a group's log. In a reader's token, it is the next unread change.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FeedPosition {
     #[prost(uint32, tag = "1")]
@@ -638,11 +651,17 @@ pub struct FeedPosition {
     #[prost(uint32, tag = "4")]
     pub ordinal: u32,
 }
-/// A reader's token, not a row: its resume position in each group, sorted by group.
+/// A position in each of several groups, sorted by group. Also a reader's token, and the row `last
+/// prepare`: the group's latest entry that prepared changes of a transaction with `TxnPart.age_ms`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FeedToken {
     #[prost(message, repeated, tag = "1")]
     pub positions: ::prost::alloc::vec::Vec<FeedPosition>,
+    /// Only in a watcher's token: earlier entries that it has yet to receive. Three numbers for each:
+    /// the group, the distance from the position's index, and the first unread ordinal. Sorted by group
+    /// and index.
+    #[prost(uint64, repeated, tag = "130")]
+    pub held: ::prost::alloc::vec::Vec<u64>,
 }
 /// The bucket state that apply needs. It is replaced as a whole, and only by a higher epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -764,7 +783,7 @@ pub struct Tenant {
     pub account: ::core::option::Option<Account>,
 }
 /// Row `txn`: the coordinator's record.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Txn {
     #[prost(message, optional, tag = "1")]
     pub txn: ::core::option::Option<TxnRef>,
@@ -774,6 +793,10 @@ pub struct Txn {
     /// a leader uses the time since it first saw the record.
     #[prost(uint64, tag = "3")]
     pub deadline_ms: u64,
+    /// Once committed: the entry that prepared it, in each group in which it writes. Needs cluster
+    /// version 20.
+    #[prost(message, optional, tag = "130")]
+    pub prepared: ::core::option::Option<FeedToken>,
 }
 /// A key with an intent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -795,6 +818,9 @@ pub struct Prepared {
     pub close_bucket: u64,
     #[prost(uint64, tag = "4")]
     pub prepared_ms: u64,
+    /// The buckets in which it has a reservation. Needs cluster version 20.
+    #[prost(uint64, repeated, tag = "130")]
+    pub reserved_buckets: ::prost::alloc::vec::Vec<u64>,
     /// The TTLs that a commit sets. `set_ms` is not used.
     #[prost(message, repeated, tag = "140")]
     pub renewals: ::prost::alloc::vec::Vec<Timer>,
@@ -831,6 +857,27 @@ pub struct Receipts {
     /// No receipt is left before this row key.
     #[prost(bytes = "bytes", tag = "3")]
     pub swept: ::prost::bytes::Bytes,
+}
+/// Row `bucket transactions`. Needs cluster version 20.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BucketTxns {
+    /// The latest entry that applied a transaction to the bucket.
+    #[prost(uint64, tag = "1")]
+    pub applied: u64,
+    /// For each group, the highest `Txn.prepared` of those transactions.
+    #[prost(message, optional, tag = "2")]
+    pub needs: ::core::option::Option<FeedToken>,
+    #[prost(message, repeated, tag = "3")]
+    pub reservations: ::prost::alloc::vec::Vec<Reservation>,
+}
+/// Younger transactions wait until this one has ended.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reservation {
+    #[prost(message, optional, tag = "1")]
+    pub txn: ::core::option::Option<TxnRef>,
+    /// CRC64NVME of the keys that they must not check or write. Empty for all keys of the bucket.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<u64>,
 }
 /// Row `cluster`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

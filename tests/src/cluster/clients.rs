@@ -101,7 +101,10 @@ impl Clients {
             60..65 => self.list(client, node, rng).await,
             65..72 => {
                 let pair = PAIRS + 2 * rng.below(PAIR_COUNT);
-                self.write_pair(client, node, pair, rng.percent(60)).await
+                let write = self.write_pair(client, node, pair, rng.percent(60));
+                let (reader, lists) = (1 + rng.below(self.nodes.count()), rng.percent(50));
+                self.read_pair_during(write, client, reader, pair, lists)
+                    .await
             }
             72..76 => {
                 let key = PAIRS + rng.below(2 * PAIR_COUNT);

@@ -62,6 +62,7 @@ pub mod trace;
 pub mod triggered_faults;
 pub mod versions;
 pub mod watchers;
+mod whole_reads;
 mod wrong_clock;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -670,6 +671,12 @@ impl Simulation {
                 let (watcher, rng) = (self.watchers.clone(), rng("watcher", number as u64));
                 working.push(task::spawn(watcher.watch(number, rng, stop())));
             }
+            let (token, rng) = (self.watchers.first_token(), rng("marks", 1));
+            working.push(task::spawn(self.clients.clone().watch_pairs(
+                token,
+                rng,
+                stop(),
+            )));
         }
         if self.plan.clients.has(ClientKind::AbandonedUploads) {
             let client = AbandonedUploads::new(self.clients.clone());

@@ -85,6 +85,11 @@ impl Watchers {
         Ok(())
     }
 
+    /// The token from `prepare`, until the watchers run.
+    pub fn first_token(&self) -> Bytes {
+        self.watchers.lock()[0].token.clone()
+    }
+
     /// Follows the feed until `stop`.
     pub async fn watch(self, number: usize, mut rng: Rng, stop: Arc<AtomicBool>) {
         let count = self.clients.nodes.count();

@@ -98,6 +98,8 @@ mod tests {
                 before: (number > 1).then(|| Revision((number - 1) << 12)),
                 after: Some(revision),
                 uncovered_is_marker: None,
+                content: None,
+                txn: None,
                 origin: Bytes::new(),
                 meta: Bytes::new(),
                 version: revision.version_of(bucket, &key),

@@ -1,13 +1,16 @@
 //! Transactions are atomic: two keys that are only written together change at the same moment, even
-//! for a client that reads only one of them.
+//! for a client that reads only one of them. A read of both finds them equal, and at each of its marks
+//! a watcher has received the same writes for both.
 
 use std::collections::BTreeMap;
+
+use minikv_cluster::kv::Revision;
 
 use super::linearizable::{self, OrderSearchResult};
 use crate::cluster::clients::{PAIR_COUNT, PAIRS};
 use crate::cluster::history::{History, ObjectCall, ObjectCallRequest, ObjectCallResponse, Value};
 
-/// `found` is what a node returns after the clients have stopped.
+/// `found` is the result of one multi-key read, or what a node returns after the clients have stopped.
 pub fn check(node: u64, found: &BTreeMap<u64, Option<Value>>) -> Vec<String> {
     let first = found
         .iter()
@@ -19,6 +22,45 @@ pub fn check(node: u64, found: &BTreeMap<u64, Option<Value>>) -> Vec<String> {
         })
     });
     torn.collect()
+}
+
+/// What a watcher has received since the store was empty.
+#[derive(Default)]
+pub struct WatchedPairs {
+    /// Each key's revision, and all its ETags in order.
+    keys: BTreeMap<u64, (Option<Revision>, Vec<String>)>,
+    pub marks: u64,
+}
+
+impl WatchedPairs {
+    /// Returns a violation unless this is the key's next change.
+    pub fn receive(
+        &mut self,
+        key: u64,
+        before: Option<Revision>,
+        after: Option<Revision>,
+        etag: &str,
+    ) -> Option<String> {
+        let (revision, etags) = self.keys.entry(key).or_default();
+        etags.push(etag.to_owned());
+        let known = std::mem::replace(revision, after);
+        (known != before).then(|| {
+            format!("key {key}: a watcher at {known:?} received the change after {before:?}")
+        })
+    }
+
+    /// Returns a violation unless all transactions are whole.
+    pub fn mark(&mut self) -> Option<String> {
+        self.marks += 1;
+        let etags = |key: u64| self.keys.get(&key).map(|(_, etags)| etags);
+        let mut firsts = (0..PAIR_COUNT).map(|pair| PAIRS + 2 * pair);
+        let torn = firsts.find(|first| etags(*first) != etags(first + 1))?;
+        Some(format!(
+            "at a mark, a watcher has {:?} of key {torn} and {:?} of its partner",
+            etags(torn),
+            etags(torn + 1)
+        ))
+    }
 }
 
 /// Checks the responses of the whole simulation. Returns the violations and the number of undecided
@@ -74,6 +116,16 @@ mod tests {
             returned,
             told,
         }
+    }
+
+    #[test]
+    fn mark_inside_a_transaction_and_a_repeated_change_are_detected() {
+        let (mut watched, written) = (WatchedPairs::default(), Some(Revision(1)));
+        assert_eq!(watched.receive(PAIRS, None, written, "7"), None);
+        assert!(watched.mark().is_some());
+        assert_eq!(watched.receive(PAIRS + 1, None, written, "7"), None);
+        assert_eq!(watched.mark(), None);
+        assert!(watched.receive(PAIRS, None, written, "7").is_some());
     }
 
     /// Each key is linearizable on its own, but reading the new value of one and then the old value

@@ -1,12 +1,15 @@
 //! Key changes as reported by the change feed, and tokens that record a reader's position.
 
+use std::cmp::Ordering;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use minikv_proto::row;
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::content::{Malformed, group_of};
-use super::{KvError, Revision};
+use super::content::{Content, Malformed, group_of};
+use super::{KvError, NewVersion, Revision, Version};
 use crate::ids::{BucketId, GroupId, VersionId};
 
 /// The kind of change to a key.
@@ -69,9 +72,41 @@ pub struct KeyChange {
     pub origin: Bytes,
     /// `NewVersion::meta` of a put that has an origin. Otherwise empty.
     pub meta: Bytes,
+    /// The data of a put, if the feed recorded it. It stays readable for a short time after it is replaced.
+    pub content: Option<Content>,
+    /// Set for a two-phase commit: the entry that prepared it, in each group in which it writes.
+    pub txn: Option<Arc<FeedToken>>,
     /// The change's position in the feed (`FeedToken::pass`).
     pub group: GroupId,
     pub position: FeedPosition,
+}
+
+impl KeyChange {
+    /// Whether this stands for a transaction's delete of an absent key. No page includes it.
+    pub fn is_placeholder(&self) -> bool {
+        self.kind == ChangeKind::Delete && self.before.is_none()
+    }
+
+    /// The version that a put wrote, without its lock and TTL. `None` unless `content` is set.
+    pub fn written(&self) -> Option<Version> {
+        Some(Version {
+            content: self.content.clone()?,
+            bucket: self.bucket,
+            key: self.key.clone(),
+            id: self.version,
+            is_null: self.is_null,
+            is_latest: false,
+            is_delete_marker: false,
+            modified_ms: self.time_ms,
+            new: NewVersion {
+                etag: self.etag.clone(),
+                size: self.size,
+                meta: self.meta.clone(),
+                ..NewVersion::default()
+            },
+            parts: 0,
+        })
+    }
 }
 
 /// Selects the changes that a reader receives.
@@ -92,6 +127,18 @@ pub struct ChangesPage {
     pub next: FeedToken,
     /// Whether more changes may already be available. If false, wait with `Kv::changed`.
     pub more: bool,
+}
+
+impl ChangesPage {
+    /// The position of a reader at `token` once it has received this page up to `change`.
+    pub fn token_after(&self, token: &FeedToken, change: &KeyChange) -> FeedToken {
+        let mut passed = FeedToken::default();
+        passed.pass(change);
+        let held = self.next.held(change.group);
+        let earlier = held.filter(|entry| *entry < change.position);
+        passed.held = earlier.map(|entry| (change.group, entry)).collect();
+        token.later(&passed)
+    }
 }
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -117,6 +164,13 @@ pub struct FeedPosition {
     pub ordinal: u32,
 }
 
+impl FeedPosition {
+    /// Identifies the entry.
+    pub fn entry(self) -> (u32, u64) {
+        (self.incarnation, self.index)
+    }
+}
+
 /// A cursor in the change feed, like a Kafka consumer's offsets: one position for each group. It is valid on every node
 /// of the cluster. Here, a position is written as (index, ordinal), and the reader calls `pass` for each change:
 ///
@@ -129,15 +183,24 @@ pub struct FeedPosition {
 ///
 /// A reader that resumes from the last token receives the second change of entry 9, but not the first.
 ///
+/// A watcher's token may also list *held* entries. They precede its position, but wait for the rest of a transaction
+/// (`kv::whole_changes`). Without those, the type also records where a transaction was prepared.
+///
 /// A token is encoded as a protobuf `FeedToken`, followed by its xxh3_64 (seed 1, lowest 32 bits, big-endian).
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct FeedToken {
     /// Ascending by group.
     positions: Vec<(GroupId, FeedPosition)>,
+    /// The first unread change of each held entry, ascending.
+    held: Vec<(GroupId, FeedPosition)>,
 }
+
+/// Keeps a token within about 3 KiB.
+pub const MAX_HELD_ENTRIES: usize = 512;
 
 /// Distinguishes tokens of this format from others.
 const SEED: u64 = 1;
+const WRONG: Malformed = Malformed("a token of the feed");
 
 fn check_of(message: &[u8]) -> [u8; 4] {
     (xxh3_64_with_seed(message, SEED) as u32).to_be_bytes()
@@ -158,6 +221,54 @@ impl FeedToken {
         }
     }
 
+    pub fn positions(&self) -> &[(GroupId, FeedPosition)] {
+        &self.positions
+    }
+
+    /// The first unread change of each held entry of this group, ascending.
+    pub fn held(&self, group: GroupId) -> impl Iterator<Item = FeedPosition> {
+        let held = self.held.iter().filter(move |held| held.0 == group);
+        held.map(|held| held.1)
+    }
+
+    pub fn held_entries(&self) -> usize {
+        self.held.len()
+    }
+
+    /// Leaves the rest of an entry unread. The entry must precede the group's position.
+    pub fn hold(&mut self, group: GroupId, from: FeedPosition) {
+        if let Err(at) = self.held.binary_search(&(group, from)) {
+            self.held.insert(at, (group, from));
+        }
+    }
+
+    /// Copies what `other` has for a group that this token lacks.
+    pub fn keep_group_of(&mut self, other: &FeedToken, group: GroupId) {
+        if let Ok(at) = other.find(group) {
+            self.set(group, other.positions[at].1);
+        }
+        other.held(group).for_each(|entry| self.hold(group, entry));
+    }
+
+    /// The ordinal of the first unread change in the entry at `at`. `None` if all have been read.
+    fn unread(&self, group: GroupId, at: FeedPosition) -> Option<u32> {
+        let position = self.position(group);
+        match position.entry().cmp(&at.entry()) {
+            Ordering::Less => Some(0),
+            Ordering::Equal => Some(position.ordinal),
+            Ordering::Greater => {
+                let entry = |held: &(GroupId, FeedPosition)| (held.0, held.1.entry());
+                let found = self.held.binary_search_by_key(&(group, at.entry()), entry);
+                found.ok().map(|found| self.held[found].1.ordinal)
+            }
+        }
+    }
+
+    fn is_unread(&self, group: GroupId, at: FeedPosition) -> bool {
+        self.unread(group, at)
+            .is_some_and(|first| first <= at.ordinal)
+    }
+
     fn find(&self, group: GroupId) -> Result<usize, usize> {
         self.positions.binary_search_by_key(&group, |known| known.0)
     }
@@ -169,7 +280,7 @@ impl FeedToken {
     }
 
     /// Advances the token past this change, which must be the next one in a page read from this
-    /// token.
+    /// token. For tokens with held entries, see `ChangesPage::token_after`.
     pub fn pass(&mut self, change: &KeyChange) {
         let behind = FeedPosition {
             ordinal: change.position.ordinal.saturating_add(1),
@@ -182,15 +293,19 @@ impl FeedToken {
     pub fn reaches(&self, other: &FeedToken) -> bool {
         let mut others = other.positions.iter();
         others.all(|(group, position)| self.position(*group) >= *position)
+            && self
+                .held
+                .iter()
+                .all(|(group, at)| other.is_unread(*group, *at))
     }
 
     /// Whether a reader that resumes from this token will reach this change.
     pub fn is_before(&self, change: &KeyChange) -> bool {
-        self.position(change.group) <= change.position
+        self.is_unread(change.group, change.position)
     }
 
     /// Combines two tokens, taking the earlier position in each group. The result misses no change
-    /// that follows either token.
+    /// that follows either token. Neither may have held entries.
     pub fn earlier(&self, other: &FeedToken) -> FeedToken {
         self.pick(other, Ord::min)
     }
@@ -198,7 +313,14 @@ impl FeedToken {
     /// Combines two tokens, taking the later position in each group. The result repeats no change
     /// that precedes either token.
     pub fn later(&self, other: &FeedToken) -> FeedToken {
-        self.pick(other, Ord::max)
+        let mut later = self.pick(other, Ord::max);
+        for &(group, at) in self.held.iter().chain(&other.held) {
+            if let (Some(one), Some(two)) = (self.unread(group, at), other.unread(group, at)) {
+                let ordinal = one.max(two);
+                later.hold(group, FeedPosition { ordinal, ..at });
+            }
+        }
+        later
     }
 
     fn pick(
@@ -214,7 +336,7 @@ impl FeedToken {
         picked
     }
 
-    pub fn to_bytes(&self) -> Bytes {
+    pub fn to_row(&self) -> row::FeedToken {
         let position = |(group, position): &(GroupId, FeedPosition)| row::FeedPosition {
             group: u32::from(group.0),
             incarnation: position.incarnation,
@@ -222,30 +344,61 @@ impl FeedToken {
             ordinal: position.ordinal,
         };
         let positions = self.positions.iter().map(position).collect();
-        let mut bytes = row::FeedToken { positions }.encode_to_vec();
+        let held = self.held.iter().flat_map(|(group, at)| {
+            let distance = self.position(*group).index.saturating_sub(at.index);
+            [group.0.into(), distance, at.ordinal.into()]
+        });
+        let held = held.collect();
+        row::FeedToken { positions, held }
+    }
+
+    /// `None` is a token without positions.
+    pub fn from_row(token: Option<&row::FeedToken>) -> Result<FeedToken, Malformed> {
+        let mut parsed = FeedToken::default();
+        let Some(token) = token else {
+            return Ok(parsed);
+        };
+        for at in &token.positions {
+            let position = FeedPosition {
+                incarnation: at.incarnation,
+                index: at.index,
+                ordinal: at.ordinal,
+            };
+            parsed.positions.push((group_of(at.group)?, position));
+        }
+        let ascend = parsed.positions.is_sorted_by(|one, next| one.0 < next.0);
+        let (held, []) = token.held.as_chunks() else {
+            return Err(WRONG);
+        };
+        for &[group, distance, ordinal] in held {
+            let group = GroupId(group.try_into().map_err(|_| WRONG)?);
+            let mut at = parsed.position(group);
+            let index = at.index.checked_sub(distance).filter(|_| distance > 0);
+            at.index = index.ok_or(WRONG)?;
+            at.ordinal = ordinal.try_into().map_err(|_| WRONG)?;
+            parsed.held.push((group, at));
+        }
+        let held = parsed.held.iter().map(|(group, at)| (group, at.index));
+        // A reader's token can have the held entries of two consecutive pages.
+        let is_short = parsed.held.len() <= 2 * MAX_HELD_ENTRIES;
+        let is_sound = ascend && is_short && held.is_sorted_by(|one, next| one < next);
+        is_sound.then_some(parsed).ok_or(WRONG)
+    }
+
+    pub fn to_bytes(&self) -> Bytes {
+        let mut bytes = self.to_row().encode_to_vec();
         let check = check_of(&bytes);
         bytes.extend_from_slice(&check);
         bytes.into()
     }
 
     pub fn parse(bytes: &[u8]) -> Result<FeedToken, Malformed> {
-        const WRONG: Malformed = Malformed("a token of the feed");
         let (message, check) = bytes.split_last_chunk::<4>().ok_or(WRONG)?;
         if *check != check_of(message) {
             return Err(WRONG);
         }
         let token = row::FeedToken::decode(message).map_err(|_| WRONG)?;
-        let mut positions = Vec::with_capacity(token.positions.len());
-        for at in token.positions {
-            let position = FeedPosition {
-                incarnation: at.incarnation,
-                index: at.index,
-                ordinal: at.ordinal,
-            };
-            positions.push((group_of(at.group)?, position));
-        }
-        let ascend = positions.is_sorted_by(|one, next| one.0 < next.0);
-        ascend.then_some(FeedToken { positions }).ok_or(WRONG)
+        FeedToken::from_row(Some(&token))
     }
 }
 

@@ -183,6 +183,7 @@ impl Creation {
         let commit = Body::Commit(wire::Commit {
             txn: Some(txn_name(self.txn.id)),
             receipt: None,
+            prepared: None,
         });
         match self.router.directory()?.propose(commit, &[], KIND).await? {
             ApplyResult::Done(Done::Txn(TxnState::Committed)) => Ok(()),

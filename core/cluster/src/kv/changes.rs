@@ -14,6 +14,8 @@
 //! Elsewhere: what the groups keep (`state::changes`), reading one of them (`read::changes`),
 //! notifying readers (`change_notifier`).
 
+use std::sync::atomic::AtomicUsize;
+
 use futures::future::{join_all, try_join_all};
 use minikv_base::types::{
     ChangeFilter, ChangesError, ChangesPage, FeedPosition, FeedToken, KvError,
@@ -32,7 +34,7 @@ const KEPT: u64 = 100_000;
 
 /// Whether a reader accepts a position from before a restore.
 #[derive(Clone, Copy)]
-enum Restores {
+pub(super) enum Restores {
     Reject,
     Cross,
 }
@@ -51,11 +53,11 @@ impl Kv {
         Ok(token)
     }
 
-    async fn end_of_feed(&self, group: &Group) -> Result<FeedPosition, KvError> {
+    pub(super) async fn end_of_feed(&self, group: &Group) -> Result<FeedPosition, KvError> {
         if let Some(end) = group.query(read::end_of_feed).await? {
             return Ok(end);
         }
-        keep_changes(group).await?;
+        keep_changes(group, self.router().orders_transactions()).await?;
         let end = group.query(read::end_of_feed).await?;
         end.ok_or_else(|| {
             KvError::Unavailable(format!("{} is not recording changes yet", group.id))
@@ -70,8 +72,10 @@ impl Kv {
         filter: &ChangeFilter,
         limit: usize,
     ) -> Result<ChangesPage, ChangesError> {
-        self.read_feeds(Restores::Reject, after, filter, limit)
-            .await
+        let page = self
+            .read_feeds(Restores::Reject, after, filter, limit)
+            .await;
+        page.map(without_placeholders)
     }
 
     /// Like `changes`, for a token that is saved in the store itself, and so is restored with it.
@@ -81,7 +85,8 @@ impl Kv {
         filter: &ChangeFilter,
         limit: usize,
     ) -> Result<ChangesPage, ChangesError> {
-        self.read_feeds(Restores::Cross, after, filter, limit).await
+        let page = self.read_feeds(Restores::Cross, after, filter, limit).await;
+        page.map(without_placeholders)
     }
 
     /// The token to continue from after `changes_across_restores` returned `TooOld`. It skips only
@@ -90,7 +95,10 @@ impl Kv {
         let (mut token, all) = (FeedToken::default(), ChangeFilter::default());
         for group in self.router().data_groups()? {
             let from = after.position(group.id);
-            let position = match changes_of(Restores::Cross, &group, from, &all, 0).await {
+            let position = match self
+                .changes_of(Restores::Cross, &group, from, &all, 0)
+                .await
+            {
                 Ok(_) => from,
                 Err(ChangesError::Kv(error)) => return Err(error),
                 Err(ChangesError::TooOld) => {
@@ -106,7 +114,7 @@ impl Kv {
         Ok(token)
     }
 
-    async fn read_feeds(
+    pub(super) async fn read_feeds(
         &self,
         restores: Restores,
         after: &FeedToken,
@@ -120,24 +128,29 @@ impl Kv {
         let share = (limit / groups.len().max(1)).max(1);
         let reads = groups
             .iter()
-            .map(|group| changes_of(restores, group, after.position(group.id), filter, share));
+            .map(|group| self.unread_changes(restores, group, after, filter, share));
         let mut page = ChangesPage {
             changes: Vec::new(),
-            next: after.clone(),
+            next: FeedToken::default(),
             more: false,
         };
         let mut failed = None;
         for (group, read) in groups.iter().zip(join_all(reads).await) {
             match read {
-                Ok(of_group) => {
-                    page.more |= of_group.next < of_group.end;
+                Ok((of_group, held)) => {
+                    page.more |= of_group.next < of_group.end || !held.is_empty();
+                    held.into_iter()
+                        .for_each(|entry| page.next.hold(group.id, entry));
                     let next =
                         minikv_base::planted!("token-skips-a-group", of_group.end, of_group.next);
                     page.next.set(group.id, next);
                     page.changes.extend(of_group.changes);
                 }
                 Err(ChangesError::TooOld) => return Err(ChangesError::TooOld),
-                Err(error) => failed = Some(error),
+                Err(error) => {
+                    failed = Some(error);
+                    page.next.keep_group_of(after, group.id);
+                }
             }
         }
         page.more |= failed.is_some();
@@ -146,49 +159,110 @@ impl Kv {
             _ => Ok(page),
         }
     }
+
+    /// A group's page, and the held entries that did not fit into it.
+    async fn unread_changes(
+        &self,
+        restores: Restores,
+        group: &Group,
+        after: &FeedToken,
+        filter: &ChangeFilter,
+        most: usize,
+    ) -> Result<(FeedPage, Vec<FeedPosition>), ChangesError> {
+        let (from, mut held) = (
+            after.position(group.id),
+            Vec::from_iter(after.held(group.id)),
+        );
+        if held.is_empty() {
+            return Ok((
+                self.changes_of(restores, group, from, filter, most).await?,
+                held,
+            ));
+        }
+        let look = |view: &dyn View| {
+            let (mut changes, mut entries) = (Vec::new(), 0);
+            while let Some(entry) = held.get(entries).filter(|_| changes.len() < most) {
+                let Some(rest) = read::rest_of_entry(view, group.id, *entry, filter)? else {
+                    return Ok(None);
+                };
+                changes.extend(rest);
+                entries += 1;
+            }
+            Ok(Some((changes, entries)))
+        };
+        let (changes, entries) = Box::pin(group.query(look))
+            .await?
+            .ok_or(ChangesError::TooOld)?;
+        held.drain(..entries);
+        // A key's later changes must not overtake a held one.
+        let most = if held.is_empty() { most } else { 0 };
+        let mut page = Box::pin(self.changes_of(restores, group, from, filter, most)).await?;
+        page.changes.splice(..0, changes);
+        Ok((page, held))
+    }
+
+    async fn changes_of(
+        &self,
+        restores: Restores,
+        group: &Group,
+        from: FeedPosition,
+        filter: &ChangeFilter,
+        most: usize,
+    ) -> Result<FeedPage, ChangesError> {
+        let new_blocks = AtomicUsize::new(0);
+        let look = |view: &dyn View| match restores {
+            Restores::Reject => {
+                let (from, is_spent) =
+                    self.inner
+                        .feed_summaries
+                        .skip(view, group.id, from, filter, &new_blocks)?;
+                read::changes(
+                    view,
+                    group.id,
+                    from,
+                    filter,
+                    if is_spent { 0 } else { most },
+                )
+            }
+            Restores::Cross => read::changes_across_restores(view, group.id, from, filter, most),
+        };
+        let mut found = group.query_stale(look).await?;
+        if found == FeedRead::Behind {
+            // The token comes from a node whose replica is ahead of the local one.
+            found = group.query(look).await?;
+        }
+        match found {
+            FeedRead::Page(page) => Ok(page),
+            // `Behind` means that the store was restored from an older copy, or that the token is from
+            // another store.
+            FeedRead::TooOld | FeedRead::Behind => Err(ChangesError::TooOld),
+        }
+    }
+}
+
+pub(super) fn without_placeholders(mut page: ChangesPage) -> ChangesPage {
+    page.changes.retain(|change| !change.is_placeholder());
+    page
 }
 
 /// Upgrades a feed that was started before cluster version 6, so that it records the older version
 /// that a removal exposes.
 pub async fn upgrade_feed(group: &Group) -> Result<(), KvError> {
     if group.query_stale(read::feed_needs_upgrade).await? {
-        keep_changes(group).await?;
+        keep_changes(group, false).await?;
     }
     Ok(())
 }
 
-async fn keep_changes(group: &Group) -> Result<(), KvError> {
+pub(super) async fn keep_changes(group: &Group, record_contents: bool) -> Result<(), KvError> {
     let body = Body::KeepChanges(wire::KeepChanges {
         limit: KEPT,
         record_uncovered: true,
+        record_contents,
     });
     match group.propose_idempotent(body).await? {
         ApplyResult::Done(_) => Ok(()),
         ApplyResult::Refused(why) => Err(why.into()),
         ApplyResult::TryAgain(why) => Err(KvError::Unavailable(format!("{}: {why}", group.id))),
-    }
-}
-
-async fn changes_of(
-    restores: Restores,
-    group: &Group,
-    from: FeedPosition,
-    filter: &ChangeFilter,
-    most: usize,
-) -> Result<FeedPage, ChangesError> {
-    let look = |view: &dyn View| match restores {
-        Restores::Reject => read::changes(view, group.id, from, filter, most),
-        Restores::Cross => read::changes_across_restores(view, group.id, from, filter, most),
-    };
-    let mut found = group.query_stale(look).await?;
-    if found == FeedRead::Behind {
-        // The token comes from a node whose replica is ahead of the local one.
-        found = group.query(look).await?;
-    }
-    match found {
-        FeedRead::Page(page) => Ok(page),
-        // `Behind` means that the store was restored from an older copy, or that the token is from
-        // another store.
-        FeedRead::TooOld | FeedRead::Behind => Err(ChangesError::TooOld),
     }
 }

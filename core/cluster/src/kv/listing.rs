@@ -6,17 +6,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryFutureExt;
 use futures::future::{BoxFuture, try_join_all};
-use minikv_base::ids::VShard;
+use minikv_base::ids::{GroupId, VShard};
 use minikv_base::types::{
-    Bucket, KvError, ListPage, ListPoint, ListRequest, UploadsItem, UploadsPage, UploadsRequest,
+    Bucket, KvError, ListItem, ListPage, ListPoint, ListRequest, UploadsItem, UploadsPage,
+    UploadsRequest, Version,
 };
+use minikv_proto::listing::TxnStamp;
 use minikv_state::list_merge::{Merge, MergeStep, PageLimits, covers_all};
-use minikv_state::list_page::GroupListing;
+use minikv_state::list_page::{GroupListing, point_after};
 use minikv_state::list_uploads;
-use minikv_state::read::{self, Decisions, Lookup};
+use minikv_state::read::{self, Candidates, Decisions, Lookup};
 use minikv_storage::engine::unreadable;
 
 use super::Kv;
+use super::atomic_read::{AtomicRead, Views};
 use super::read_fence::needs_fence;
 use crate::group::Group;
 use crate::txn::resolver;
@@ -29,11 +32,29 @@ const MAX_READS: usize = 8;
 const EXTRA_DEVIATIONS: f64 = 2.5;
 /// The same on a single node, where another round takes no messages and costs less than unused items.
 const EXTRA_DEVIATIONS_LOCAL: f64 = 0.5;
+/// The same after transactions have spoiled an attempt, because they can do so between any two rounds.
+const EXTRA_DEVIATIONS_RETRY: f64 = 4.0;
+
+/// What an atomic listing has read besides its page.
+#[derive(Default)]
+struct AtomicAttempt {
+    is_retry: bool,
+    views: Views,
+    /// The keys that are not on the page because a transaction is about to change them.
+    intents: BTreeMap<Bytes, (GroupId, Candidates)>,
+}
+
+struct GroupPage {
+    page: ListPage,
+    stamp: Option<TxnStamp>,
+    intents: Vec<(Bytes, Candidates)>,
+}
 
 impl Kv {
     /// One page of a bucket's keys or versions, in key order (versions of a key newest first).
     pub async fn list(&self, bucket: &Bucket, request: ListRequest) -> Result<ListPage, KvError> {
-        self.list_within(bucket, request, PageLimits::NONE).await
+        self.list_within(bucket, &request, PageLimits::NONE, None)
+            .await
     }
 
     /// Like `list`, but bounded in bytes and rows, so a truncated page may be short or empty.
@@ -42,14 +63,75 @@ impl Kv {
         bucket: &Bucket,
         request: ListRequest,
     ) -> Result<ListPage, KvError> {
-        self.list_within(bucket, request, PageLimits::CLIENT).await
+        self.list_within(bucket, &request, PageLimits::CLIENT, None)
+            .await
+    }
+
+    /// Like `list_bounded`, for a page that never shows part of a transaction. It lists the current
+    /// versions of at most `max` keys that have this prefix and follow `after`.
+    pub async fn list_atomically(
+        &self,
+        bucket: &Bucket,
+        prefix: Bytes,
+        after: Bytes,
+        max: u32,
+    ) -> Result<ListPage, KvError> {
+        let max = max.clamp(1, 1000);
+        let request = ListRequest {
+            prefix,
+            after,
+            max,
+            ..ListRequest::default()
+        };
+        let mut read = AtomicRead::new(self.router());
+        loop {
+            let mut attempt = AtomicAttempt {
+                is_retry: read.is_retry(),
+                ..AtomicAttempt::default()
+            };
+            let page = self
+                .list_within(bucket, &request, PageLimits::CLIENT, Some(&mut attempt))
+                .await?;
+            let AtomicAttempt {
+                mut views,
+                mut intents,
+                ..
+            } = attempt;
+            intents.retain(|key, _| page.resume.as_ref().is_none_or(|end| *key <= end.after));
+            for (group, candidates) in intents.values() {
+                views.add_intent(*group, candidates);
+            }
+            if let Some(shown) = read.combine(&views).await {
+                let decided = intents
+                    .into_values()
+                    .map(|(_, candidates)| shown.choose(candidates));
+                return Ok(add_to_page(
+                    page,
+                    decided.collect::<Result<_, _>>()?,
+                    max as usize,
+                ));
+            }
+            if !self.records_transactions() {
+                // No reservation could make another attempt succeed.
+                return Box::pin(self.list_bounded(bucket, request)).await;
+            }
+            let ids = [bucket.id];
+            let buckets = self
+                .router()
+                .map()
+                .groups()
+                .map(|group| (group, &ids[..]))
+                .collect();
+            read.prepare_retry(views, buckets).await?;
+        }
     }
 
     async fn list_within(
         &self,
         bucket: &Bucket,
-        request: ListRequest,
+        request: &ListRequest,
         limits: PageLimits,
+        mut atomic: Option<&mut AtomicAttempt>,
     ) -> Result<ListPage, KvError> {
         self.inner.store.repair_budget.note_request();
         let pressure = self.router().directory()?.pressure.clone();
@@ -60,7 +142,14 @@ impl Kv {
             let mapped: Vec<Vec<VShard>> = mapped.collect();
             if covers_all(&mapped)
                 && let Some(page) = self
-                    .list_once(&groups, &mapped, bucket, &request, limits)
+                    .list_once(
+                        &groups,
+                        &mapped,
+                        bucket,
+                        request,
+                        limits,
+                        atomic.as_deref_mut(),
+                    )
                     .await?
             {
                 return Ok(page);
@@ -80,6 +169,7 @@ impl Kv {
         bucket: &'a Bucket,
         request: &'a ListRequest,
         limits: PageLimits,
+        mut atomic: Option<&'a mut AtomicAttempt>,
     ) -> BoxFuture<'a, Result<Option<ListPage>, KvError>> {
         Box::pin(async move {
             let max = request.max.clamp(1, 1000) as usize;
@@ -89,7 +179,9 @@ impl Kv {
                 after_hidden: request.after_hidden,
             };
             let mut merge = Merge::new(groups.len(), from, max, request.versions).within(limits);
-            let deviations = if groups.iter().all(|group| group.others().is_none()) {
+            let deviations = if atomic.as_ref().is_some_and(|attempt| attempt.is_retry) {
+                EXTRA_DEVIATIONS_RETRY
+            } else if groups.iter().all(|group| group.others().is_none()) {
                 EXTRA_DEVIATIONS_LOCAL
             } else {
                 EXTRA_DEVIATIONS
@@ -116,12 +208,29 @@ impl Kv {
                             ..request.clone()
                         },
                         decisions: Decisions::new(),
+                        is_atomic: atomic.is_some(),
                     };
                     let page = self.list_group(&groups[at], bucket, listing);
                     pages.push(page.map_ok(move |page| (at, page)));
                 }
                 for (at, page) in try_join_all(pages).await? {
-                    let Some(page) = page else { return Ok(None) };
+                    let Some(GroupPage {
+                        page,
+                        stamp,
+                        intents,
+                    }) = page
+                    else {
+                        return Ok(None);
+                    };
+                    if let (Some(attempt), Some(stamp)) = (&mut atomic, stamp) {
+                        let group = groups[at].id;
+                        attempt.views.add(group, &stamp)?;
+                        attempt.intents.extend(
+                            intents
+                                .into_iter()
+                                .map(|(key, found)| (key, (group, found))),
+                        );
+                    }
                     received += page.items.len();
                     merge.feed(at, page);
                 }
@@ -135,17 +244,27 @@ impl Kv {
         group: &Group,
         bucket: &Bucket,
         mut listing: GroupListing,
-    ) -> Result<Option<ListPage>, KvError> {
+    ) -> Result<Option<GroupPage>, KvError> {
         if needs_fence(bucket, group) {
             self.fence_older_writes(bucket, group).await?;
         }
         loop {
-            let page = group.list(&listing).await?;
+            let mut page = group.list(&listing).await?;
             if page.other_shards {
                 return Ok(None);
             }
+            let (stamp, intents) = (
+                page.stamp.take(),
+                listing.take_intents(&mut page).map_err(unreadable)?,
+            );
             match listing.parse(page).map_err(unreadable)? {
-                Lookup::Known(page) => return Ok(Some(page)),
+                Lookup::Known(page) => {
+                    return Ok(Some(GroupPage {
+                        page,
+                        stamp,
+                        intents,
+                    }));
+                }
                 Lookup::Undecided(txns) => {
                     let decisions = &mut listing.decisions;
                     resolver::learn_decisions(self.router(), group, &txns, decisions).await?
@@ -174,6 +293,26 @@ impl Kv {
         let pages = try_join_all(pages).await?;
         Ok(merge_uploads(pages, request.max.clamp(1, 1000) as usize))
     }
+}
+
+/// Inserts the objects among `versions`, whose keys are within the page.
+fn add_to_page(mut page: ListPage, versions: Vec<Option<Version>>, max: usize) -> ListPage {
+    for version in versions
+        .into_iter()
+        .flatten()
+        .filter(|version| !version.is_delete_marker)
+    {
+        let is_before =
+            |item: &ListItem| matches!(item, ListItem::Version(other) if other.key < version.key);
+        let at = page.items.partition_point(is_before);
+        page.items.insert(at, ListItem::Version(Box::new(version)));
+    }
+    if page.items.len() > max {
+        page.items.truncate(max);
+        page.truncated = true;
+        page.resume = page.items.last().map(|last| point_after(last, false));
+    }
+    page
 }
 
 /// The number of items to request from each group to get `max` in total. Keys are hashed across the

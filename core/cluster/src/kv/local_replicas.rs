@@ -51,6 +51,7 @@ impl Kv {
         Box::pin(async move {
             let router = self.router();
             let mut listing = GroupListing {
+                is_atomic: false,
                 vshards: router.map().of_group(group).collect(),
                 bucket,
                 request,

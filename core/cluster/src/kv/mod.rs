@@ -13,10 +13,12 @@
 //! then replanned here (`plan`), transparently to the gateway.
 
 mod aborted_upload;
+mod atomic_read;
 mod bucket_cache;
 mod change_notifier;
 pub mod changes;
 mod directory_changes;
+mod feed_summaries;
 mod get;
 mod head_many;
 mod imported;
@@ -33,6 +35,7 @@ pub mod snapshots;
 mod stage;
 mod transact;
 mod uploads;
+mod whole_changes;
 mod write_batch;
 
 use std::collections::BTreeMap;
@@ -43,6 +46,7 @@ pub use bucket_cache::{BucketCache, CachedBucket};
 use bytes::Bytes;
 pub use change_notifier::ChangeNotifier;
 pub use directory_changes::DirectoryChanges;
+pub use feed_summaries::FeedSummaries;
 use futures::future::BoxFuture;
 use minikv_base::erased::Erased;
 use minikv_base::ids::{BucketId, TenantId};
@@ -58,6 +62,7 @@ pub use minikv_storage::engine::EngineError;
 pub use small_values::SmallPut;
 pub use stage::StageWriter;
 pub use transact::MAX_INLINE_TOGETHER;
+pub use whole_changes::{WholeChanges, WholePage};
 pub use write_batch::WriteBatch;
 
 use self::change_notifier::FeedWatcher;
@@ -103,6 +108,7 @@ pub struct Inner {
     pub chunk_bytes: u32,
     pub inline_bytes: usize,
     pub look_out: FeedWatcher,
+    pub feed_summaries: FeedSummaries,
     pub buckets: BucketCache,
     /// Whether this node has peers. A single node caches no buckets.
     pub is_clustered: bool,

@@ -454,7 +454,7 @@ pub(super) fn unexpected(done: &Done) -> KvError {
         Done::Bucket(_) => "bucket",
         Done::More(_) => "progress",
         Done::Txn(_) => "transaction state",
-        Done::Transacted(_) => "transaction writes",
+        Done::Transacted(_) | Done::Prepared(..) => "transaction writes",
         Done::Usage(_) => "usage",
         Done::Number(_) => "number",
     };

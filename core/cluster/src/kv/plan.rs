@@ -12,10 +12,12 @@ use minikv_base::types::{Bucket, KvError, Refusal};
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::Body;
+use minikv_state::txn_order::reserve_keys;
 use minikv_storage::log::WriteKind;
 
 use super::Kv;
 use crate::shard::router::Route;
+use crate::txn::reservation::Contender;
 use crate::txn::resolver;
 
 /// How long a command may be replanned before it fails.
@@ -62,6 +64,8 @@ pub(super) struct CommandPlan<'a> {
     deadline: Instant,
     /// How many times the group's quota share was too small for this command.
     lacked_room: u32,
+    /// Set once a transaction has blocked this command.
+    contender: Option<Box<Contender>>,
 }
 
 impl<'a> CommandPlan<'a> {
@@ -77,6 +81,7 @@ impl<'a> CommandPlan<'a> {
             route: kv.router().route(bucket.id, key)?,
             deadline: clock::now() + REPLAN_TIMEOUT,
             lacked_room: 0,
+            contender: None,
         })
     }
 
@@ -157,7 +162,11 @@ impl<'a> CommandPlan<'a> {
                 pushed.map_err(resolver::not_ours)?
             }
             TryAgain::Blocked(txn) => {
-                resolver::resolve_after_wait(router, &self.route.group, &txn).await?
+                let keys = reserve_keys([(self.bucket.id.0, &self.key[..])].into_iter());
+                let contender = self.contender.get_or_insert_default();
+                contender
+                    .wait_for(router, &self.route.group, &txn, keys)
+                    .await?
             }
             TryAgain::Moved(_) => {
                 router.reload_map().await?;

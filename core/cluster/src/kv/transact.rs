@@ -32,6 +32,7 @@ use crate::chunk::put::abandon;
 use crate::chunk::replicate;
 use crate::group::Group;
 use crate::txn::driver::{self, AllWritten, GroupPart, GroupParts, RunError};
+use crate::txn::reservation::Contender;
 use crate::txn::resolver::{self, RECORD_POLL_INTERVAL};
 
 /// Maximum total size of the values that a transaction carries inline in its entries. Larger values
@@ -361,16 +362,20 @@ impl Planner<'_> {
     async fn run_in(&self, group: GroupId) -> Result<AllWritten, RunError> {
         let member = self.kv.router().groups.get(group)?;
         let deadline = clock::now() + REPLAN_TIMEOUT;
+        let mut contender = Contender::default();
         loop {
             let mut parts = self.parts().await?;
             let Some(part) = parts.remove(&group).filter(|_| parts.is_empty()) else {
                 let moved = "keys moved to another Raft group during the transaction".to_owned();
                 return Err(KvError::Unavailable(moved).into());
             };
-            let kind = part.kind();
+            let (kind, keys) = (part.kind(), part.keys());
+            let age_ms = contender.age_in_entries(self.kv.router());
             let body = Body::Transact(wire::Transact {
                 part: Some(wire::TxnPart {
                     is_sequence: self.is_sequence(),
+                    // A sequence is part of a batch, not a client's transaction.
+                    age_ms: if self.is_sequence() { 0 } else { age_ms },
                     ..part.part
                 }),
             });
@@ -386,6 +391,11 @@ impl Planner<'_> {
                 }
                 // The next plan sends the missing copies.
                 ApplyResult::TryAgain(TryAgain::StalePlacement) => {}
+                ApplyResult::TryAgain(TryAgain::Blocked(txn)) => {
+                    contender
+                        .wait_for(self.kv.router(), &member, &txn, keys)
+                        .await?;
+                }
                 ApplyResult::TryAgain(again) => {
                     resolver::handle_try_again(self.kv.router(), &member, again).await?;
                 }

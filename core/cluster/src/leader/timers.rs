@@ -24,12 +24,13 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
 use minikv_base::env::clock;
-use minikv_base::env::task::race;
+use minikv_base::env::task::{self, race};
+use minikv_base::ids::BucketId;
 use minikv_base::jobs::Jobs;
 use minikv_base::types::KvError;
 use minikv_proto::{entry as wire, row};
@@ -37,10 +38,14 @@ use minikv_state::apply_result::{ApplyResult, Done};
 use minikv_state::entry::Body;
 use minikv_state::group_time::UntrustedPeriods;
 use minikv_state::read;
+use minikv_state::transact::MAX_ITEMS;
 use minikv_state::ttl::{LONGEST_COUNTED_MS, MAX_TIMED_OUT};
+use minikv_state::txn_order::reserve_keys;
 use minikv_storage::engine::{EngineError, View, unreadable};
 
 use crate::group::Group;
+use crate::shard::router::Router;
+use crate::txn::reservation::{Contender, Wanted};
 
 /// How often timers on the wall clock are checked, because that clock can jump.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(500);
@@ -105,12 +110,12 @@ impl Now {
 }
 
 /// Runs on every replica of a group until dropped. Only the leader does any work.
-pub async fn run(group: Arc<Group>, jobs: Jobs) {
+pub async fn run(router: Weak<Router>, group: Arc<Group>, jobs: Jobs) {
     let job = jobs.register_for("ttl-expiry", group.id);
     let mut timers = Timers::default();
     loop {
         let changed = group.next_state_change();
-        let Some(mut wait) = job.report(round(&group, &mut timers).await) else {
+        let Some(mut wait) = job.report(round(&router, &group, &mut timers).await) else {
             clock::sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
             continue;
         };
@@ -127,7 +132,11 @@ pub async fn run(group: Arc<Group>, jobs: Jobs) {
 }
 
 /// Reads new timers and removes expired keys. Returns the time until there is more work.
-async fn round(group: &Group, timers: &mut Timers) -> Result<Duration, KvError> {
+async fn round(
+    router: &Weak<Router>,
+    group: &Group,
+    timers: &mut Timers,
+) -> Result<Duration, KvError> {
     if !group.leads() {
         *timers = Timers::default();
         return Ok(Duration::MAX);
@@ -161,12 +170,44 @@ async fn round(group: &Group, timers: &mut Timers) -> Result<Duration, KvError> 
         unreadable(error)
     })?;
     let (left, result) = time_out(group, due).await;
+    let result = result.and_then(|()| reserve_checked_keys(router, group, &left));
     timers.try_later(left, now);
     result?;
     Ok(match is_behind || is_full {
         true => Duration::ZERO,
         false => timers.next_due(Now::read(group)),
     })
+}
+
+/// Keeps new transactions away from expired keys until their time-out has been proposed again.
+/// Otherwise a lock that is checked constantly would never expire.
+fn reserve_checked_keys(
+    router: &Weak<Router>,
+    group: &Group,
+    left: &[ExpiredTimer],
+) -> Result<(), KvError> {
+    let Some(router) = router.upgrade().filter(|_| !left.is_empty()) else {
+        return Ok(());
+    };
+    let (view, mut checked) = (group.replica.view(), Vec::new());
+    for expired in left {
+        if checked.len() < MAX_ITEMS
+            && let Some(timer) = read::timer(&*view, expired.name).map_err(unreadable)?
+            && read::is_checked(&*view, BucketId(timer.bucket), &timer.key).map_err(unreadable)?
+        {
+            checked.push(timer);
+        }
+    }
+    if !checked.is_empty() {
+        let keys = reserve_keys(checked.iter().map(|timer| (timer.bucket, &timer.key[..])));
+        let wanted = Wanted::from([(group.id, keys)]);
+        task::spawn(async move {
+            let mut contender = Contender::default();
+            contender.reserve(&router, wanted).await;
+            clock::sleep(Duration::from_millis(2 * RETRY_DELAY_MS)).await;
+        });
+    }
+    Ok(())
 }
 
 /// Proposes time-outs for the expired timers. Returns the timers whose keys might still exist, and

@@ -6,6 +6,7 @@
 //! Elsewhere: what a group does with a command (`group`).
 
 mod assignment;
+pub(crate) mod key_queues;
 pub mod map;
 mod min_cost_flow;
 pub mod node_health;

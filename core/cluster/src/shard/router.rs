@@ -8,10 +8,12 @@ use minikv_base::ids::{BucketId, GroupId, VShard};
 use minikv_base::jobs::Jobs;
 use minikv_base::types::{Bucket, KvError};
 use minikv_proto::entry as wire;
+use minikv_state::cluster_version::{ClusterVersion, VersionRow};
 use minikv_state::read;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
+use super::key_queues::KeyQueues;
 use super::map::{ShardMap, ShardOwner};
 use super::put_queue::PutQueues;
 use super::spare_stages::SpareStages;
@@ -34,6 +36,7 @@ pub struct Router {
     /// Writes that wait for a quota share.
     pub waiting: WaitingWrites,
     pub(crate) put_queues: PutQueues,
+    pub(crate) key_queues: KeyQueues,
     pub(crate) spare_stages: SpareStages,
 }
 
@@ -104,6 +107,7 @@ impl Router {
             is_trial: false,
             waiting: WaitingWrites::default(),
             put_queues: PutQueues::default(),
+            key_queues: KeyQueues::default(),
             spare_stages: SpareStages::default(),
         }
     }
@@ -121,6 +125,20 @@ impl Router {
             vshard,
             epoch: home.epoch,
         })
+    }
+
+    /// Whether transactions share checks, yield to reservations and are recorded for readers. Unlike
+    /// `may_write`, this does not make a single node raise its version, which would prevent a rollback.
+    pub(crate) fn orders_transactions(&self) -> bool {
+        let cache = &self.cluster_cache;
+        // The cache is refreshed only periodically, so it lags even in a cluster that was just founded.
+        if cache.version() < ClusterVersion::V20
+            && let Some(directory) = self.groups.find(GroupId::DIRECTORY)
+            && let Ok(stored) = VersionRow::read(&*directory.replica.view())
+        {
+            cache.learn_version(stored.version());
+        }
+        cache.version() >= ClusterVersion::V20
     }
 
     pub fn directory(&self) -> Result<Arc<Group>, KvError> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use minikv_base::env::clock;
+use minikv_base::types::FeedToken;
 use minikv_proto::row;
 use minikv_state::intent::TxnRef;
 use minikv_state::receipts::revision_of;
@@ -32,11 +33,16 @@ pub(super) fn receipt(parts: &GroupParts, written: &AllWritten) -> Option<row::R
 
 /// Applies the committed renewals, so that a read after the response reports the new TTLs. Until a
 /// participant has applied them, its keys cannot expire.
-pub(super) async fn apply_renewals(router: &Router, txn: &TxnRef, parts: &GroupParts) {
+pub(super) async fn apply_renewals(
+    router: &Router,
+    txn: &TxnRef,
+    parts: &GroupParts,
+    prepared: &FeedToken,
+) {
     let mut sent = Vec::new();
     for (group, part) in parts {
         if *group != txn.id.coordinator && !part.part.renewals.is_empty() {
-            let decision = send_decision(router, *group, txn, true);
+            let decision = send_decision(router, *group, txn, Some(prepared));
             sent.push(clock::timeout(RENEWAL_TIMEOUT, decision));
         }
     }

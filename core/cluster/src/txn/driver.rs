@@ -5,35 +5,43 @@
 //! * A transaction runs in its own task, so a client that disconnects cannot leave it half done.
 //! * The task continues after the response: it sends the decision to the participants, then drops
 //!   the record. The sweeper of the coordinator's group completes any work that the task cannot.
+//! * It keeps its turn on its keys until its intents are gone, so the next one of this node is not
+//!   blocked by them.
 //!
-//! Elsewhere: how other requests handle its intents (`resolver`).
+//! Elsewhere: how other requests handle its intents (`resolver`), waiting for a turn
+//! (`shard::key_queues`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use minikv_base::env::{clock, random, task};
 use minikv_base::ids::{BucketId, GroupId, TxnId};
-use minikv_base::types::{Bucket, KvError, Refusal, Written};
+use minikv_base::types::{Bucket, FeedToken, KvError, Refusal, Written};
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::Body;
 use minikv_state::intent::{TxnRef, TxnState, txn_name};
+use minikv_state::txn_order::{reserve_keys, targets};
 use minikv_storage::log::WriteKind;
 use parking_lot::Mutex;
 
 use super::commit_results;
 use super::coordinator::{Coordinator, CoordinatorStep, Event, TxnOutcome};
 use super::participant::Vote;
+use super::reservation::Contender;
 use super::resolver::{self, DECISION_TIMEOUT, RECORD_POLL_INTERVAL};
 use crate::group::propose::Ticket;
+use crate::shard::key_queues::KeyTurn;
 use crate::shard::router::Router;
 
-/// A transaction that other ones keep blocking gives up after this many attempts.
+/// A transaction gives up once it has made this many attempts, and `RETRY_TIMEOUT` has passed.
 const MAX_ATTEMPTS: u32 = 12;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How many times the driver sends the decision to a participant before it leaves that to the
 /// sweeper.
 const MAX_FINISH_ATTEMPTS: u32 = 3;
@@ -56,6 +64,11 @@ impl GroupPart {
             true => WriteKind::Ordinary,
             false => WriteKind::Releasing,
         }
+    }
+
+    /// For `Contender::wait_for`.
+    pub fn keys(&self) -> Vec<wire::Reserve> {
+        reserve_keys(targets(&self.part).map(|target| (target.bucket, &target.key[..])))
     }
 }
 
@@ -90,10 +103,27 @@ where
     P: Fn() -> F,
     F: Future<Output = Result<GroupParts, KvError>>,
 {
-    let age_ms = clock::cluster_ms();
-    for attempt in 0..MAX_ATTEMPTS {
-        let parts = plan().await?;
-        let (outcome, written) = attempt_once(router, coordinator, age_ms, parts).await?;
+    let (mut contender, mut turn) = (Contender::default(), None);
+    let deadline = clock::now() + RETRY_TIMEOUT;
+    for attempt in (0..).take_while(|attempt| *attempt < MAX_ATTEMPTS || clock::now() < deadline) {
+        let mut parts = plan().await?;
+        let turn = match &turn {
+            Some(turn) => turn,
+            None => turn.insert(Arc::new(router.key_queues.wait_for(keys_of(&parts)).await)),
+        };
+        let age_ms = contender.age_in_entries(router);
+        parts
+            .values_mut()
+            .for_each(|part| part.part.age_ms = age_ms);
+        let parts = Arc::new(parts);
+        let attempted = attempt_once(
+            router,
+            coordinator,
+            contender.age_ms,
+            parts.clone(),
+            turn.clone(),
+        );
+        let (outcome, written) = attempted.await?;
         match outcome {
             TxnOutcome::Committed => return Ok(written),
             TxnOutcome::Refused(group, refusal) => return Err(RunError::Refused(group, refusal)),
@@ -112,17 +142,19 @@ where
                 facts_behind,
             } => {
                 // This transaction no longer holds any intents, so it is allowed to wait.
-                for (group, txn) in blocked_by {
-                    let group = router.groups.get(group)?;
-                    resolver::resolve_after_wait(router, &group, &txn).await?;
+                for (group, txn) in &blocked_by {
+                    let keys = parts.get(group).map(GroupPart::keys).unwrap_or_default();
+                    contender
+                        .wait_for(router, &*router.groups.get(*group)?, txn, keys)
+                        .await?;
                 }
                 for (group, bucket) in facts_behind {
                     let group = router.groups.get(group)?;
                     let pushed = router.push_facts(bucket, &group).await;
                     pushed.map_err(resolver::not_ours)?;
                 }
-                if attempt > 0 {
-                    // Two transactions that keep blocking each other must not retry in lockstep.
+                if attempt > 0 && blocked_by.is_empty() {
+                    // Two transactions that keep aborting each other must not retry in lockstep.
                     clock::sleep(Duration::from_millis(random::below(10 << attempt.min(6)))).await;
                     router.reload_map().await?;
                 }
@@ -133,11 +165,25 @@ where
     Err(KvError::Unavailable(busy).into())
 }
 
+/// All keys, and whether each is written.
+fn keys_of(parts: &GroupParts) -> BTreeMap<(u64, Bytes), bool> {
+    let mut keys = BTreeMap::new();
+    for GroupPart { part, .. } in parts.values() {
+        for (at, target) in targets(part).enumerate() {
+            keys.insert((target.bucket, target.key.clone()), at >= part.checks.len());
+        }
+    }
+    keys
+}
+
 /// One running attempt.
 struct TxnAttempt {
     router: Arc<Router>,
     txn: TxnRef,
-    parts: GroupParts,
+    parts: Arc<GroupParts>,
+    turn: Mutex<Option<Arc<KeyTurn>>>,
+    /// See `TxnRecord::prepared`.
+    prepared: Mutex<FeedToken>,
     /// The sequence of `pending` in our session. Open until the decision, so that `pending` may be delivered again.
     ticket: Mutex<Option<Arc<Ticket>>>,
     written: Mutex<AllWritten>,
@@ -149,7 +195,8 @@ async fn attempt_once(
     router: &Arc<Router>,
     coordinator: GroupId,
     age_ms: u64,
-    parts: GroupParts,
+    parts: Arc<GroupParts>,
+    turn: Arc<KeyTurn>,
 ) -> Result<(TxnOutcome, AllWritten), KvError> {
     let ticket = router.groups.get(coordinator)?.ticket().await?;
     let txn = TxnRef {
@@ -165,6 +212,8 @@ async fn attempt_once(
         router: router.clone(),
         txn,
         parts,
+        turn: Mutex::new(Some(turn)),
+        prepared: Mutex::default(),
         ticket: Mutex::new(Some(Arc::new(ticket))),
         written: Mutex::default(),
     });
@@ -224,6 +273,7 @@ impl TxnAttempt {
                 }
                 CoordinatorStep::Finish(group, committed) => run.finish(group, committed).await,
                 CoordinatorStep::Drop => {
+                    run.turn.lock().take();
                     if let Err(error) = resolver::drop_record(&run.router, &run.txn).await {
                         tracing::debug!(txn = %run.txn.id, %error, "could not drop the transaction record; leaving it to the sweeper");
                     }
@@ -250,6 +300,9 @@ impl TxnAttempt {
     }
 
     fn voted(&self, group: GroupId, answer: Result<ApplyResult, KvError>) -> Event {
+        if let Ok(ApplyResult::Done(Done::Prepared(_, at))) = &answer {
+            self.prepared.lock().set(group, at.position(group));
+        }
         let vote = match answer {
             Ok(answer) => {
                 let (vote, written) = Vote::of(answer);
@@ -314,15 +367,18 @@ impl TxnAttempt {
     /// Proposes the commit and returns the record's state. `None` means that the outcome is
     /// unknown; any request that encounters the intents determines it.
     async fn commit(&self) -> Option<TxnState> {
+        let prepared = self.prepared.lock().clone();
         let body = Body::Commit(wire::Commit {
             txn: Some(txn_name(self.txn.id)),
             receipt: commit_results::receipt(&self.parts, &self.written.lock()),
+            prepared: resolver::in_entry(&prepared),
         });
         let coordinator = self.router.groups.get(self.txn.id.coordinator).ok()?;
         match coordinator.propose(body, &[], WriteKind::Releasing).await {
             Ok(ApplyResult::Done(Done::Txn(state))) => {
                 if state == TxnState::Committed {
-                    commit_results::apply_renewals(&self.router, &self.txn, &self.parts).await;
+                    commit_results::apply_renewals(&self.router, &self.txn, &self.parts, &prepared)
+                        .await;
                 }
                 Some(state)
             }
@@ -338,8 +394,10 @@ impl TxnAttempt {
 
     async fn finish(&self, group: GroupId, committed: bool) -> Option<Event> {
         minikv_base::planted!("participant-not-told" => return Some(Event::Finished(group)));
+        let committed = committed.then(|| self.prepared.lock().clone());
         for _ in 0..MAX_FINISH_ATTEMPTS {
-            match resolver::send_decision(&self.router, group, &self.txn, committed).await {
+            match resolver::send_decision(&self.router, group, &self.txn, committed.as_ref()).await
+            {
                 Ok(()) => return Some(Event::Finished(group)),
                 Err(error) => {
                     tracing::debug!(txn = %self.txn.id, %group, %error, "could not send the decision to a participant");

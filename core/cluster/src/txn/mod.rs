@@ -8,7 +8,7 @@
 //! ```
 //! Three modules are pure: `coordinator` decides what to propose next, `participant` interprets a
 //! group's response, and `recovery` decides how to handle another transaction's intent. `driver`
-//! and `resolver` execute those decisions.
+//! and `resolver` execute those decisions. `reservation` keeps contention from starving a request.
 //!
 //! Elsewhere: how pending, prepare, commit and finish change a group's state
 //! (`state::{decide, prepare}`).
@@ -18,6 +18,7 @@ pub mod coordinator;
 pub(crate) mod driver;
 pub mod participant;
 pub mod recovery;
+pub(crate) mod reservation;
 pub(crate) mod resolver;
 
 #[cfg(test)]

@@ -28,7 +28,9 @@ impl Vote {
     /// Extracts the vote from a response, along with the versions that the part will write.
     pub fn of(answer: ApplyResult) -> (Vote, Vec<Option<Written>>) {
         match answer {
-            ApplyResult::Done(Done::Transacted(written)) => (Vote::Yes, written),
+            ApplyResult::Done(Done::Transacted(written) | Done::Prepared(written, _)) => {
+                (Vote::Yes, written)
+            }
             ApplyResult::Done(_) => (Vote::Yes, Vec::new()),
             ApplyResult::Refused(refusal) => (Vote::No(refusal), Vec::new()),
             ApplyResult::TryAgain(TryAgain::Blocked(txn)) => (Vote::Blocked(txn), Vec::new()),

@@ -16,12 +16,13 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
-use minikv_base::types::KvError;
-use minikv_proto::entry as wire;
+use minikv_base::types::{FeedToken, KvError};
+use minikv_proto::{entry as wire, row};
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
+use minikv_state::cluster_version::ClusterVersion;
 use minikv_state::entry::Body;
 use minikv_state::intent::{TxnRef, TxnState, txn_name};
-use minikv_state::read;
+use minikv_state::read::{self, TxnRecord};
 use minikv_storage::log::WriteKind;
 
 use super::recovery::{self, ObservedTxn, RecoveryStep};
@@ -31,7 +32,9 @@ use crate::shard::router::Router;
 /// How long a writer that encounters an intent waits for the decision before it aborts the
 /// transaction.
 pub(super) const DECISION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a waiting writer polls the record.
+/// How long a waiter trusts the local replica to show the decision.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a waiting writer polls a record that has no replica on this node.
 pub(crate) const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 // ---- blocking intents ----
@@ -74,12 +77,14 @@ fn resolve<'a>(
 ) -> BoxFuture<'a, Result<(), KvError>> {
     Box::pin(async move {
         let deadline = clock::now() + timeout;
-        let mut known = read_record(router, txn).await?;
+        let mut record = read_record(router, txn).await?;
+        let mut known = observed(&record);
         loop {
             match recovery::next_step(known, clock::now() < deadline) {
                 RecoveryStep::Wait => {
-                    clock::sleep(RECORD_POLL_INTERVAL).await;
-                    known = read_record(router, txn).await?;
+                    await_decision(router, txn).await?;
+                    record = read_record(router, txn).await?;
+                    known = observed(&record);
                 }
                 RecoveryStep::CheckIntent => {
                     let part = group.query(|view| read::prepared(view, txn.id)).await?;
@@ -88,9 +93,16 @@ fn resolve<'a>(
                     }
                     known = ObservedTxn::NoRecordButIntent;
                 }
-                RecoveryStep::Abort => known = ObservedTxn::Record(abort(router, txn).await?),
+                RecoveryStep::Abort => {
+                    known = ObservedTxn::Record(abort(router, txn).await?);
+                    if known == ObservedTxn::Record(TxnState::Committed) {
+                        record = read_record(router, txn).await?;
+                    }
+                }
                 RecoveryStep::Finish { committed } => {
-                    return match group.propose_idempotent(finish(txn, committed)).await? {
+                    let prepared = record.map(|record| record.prepared).unwrap_or_default();
+                    let finish = finish(txn, committed.then_some(&prepared));
+                    return match group.propose_idempotent(finish).await? {
                         ApplyResult::Done(_) => Ok(()),
                         other => Err(KvError::Unavailable(format!("{}: {other}", group.id))),
                     };
@@ -100,12 +112,47 @@ fn resolve<'a>(
     })
 }
 
-async fn read_record(router: &Router, txn: &TxnRef) -> Result<ObservedTxn, KvError> {
+pub(crate) async fn read_record(
+    router: &Router,
+    txn: &TxnRef,
+) -> Result<Option<TxnRecord>, KvError> {
     let coordinator = router.groups.get(txn.id.coordinator)?;
     let record = coordinator.query(|view| read::txn(view, txn.id)).await?;
-    Ok(record.map_or(ObservedTxn::NoRecord, |record| {
+    if record
+        .as_ref()
+        .is_some_and(|record| !record.prepared.positions().is_empty())
+    {
+        // This node may not have heard of that version yet, but needs it to finish the transaction.
+        router.cluster_cache.learn_version(ClusterVersion::V20);
+    }
+    Ok(record)
+}
+
+fn observed(record: &Option<TxnRecord>) -> ObservedTxn {
+    record.as_ref().map_or(ObservedTxn::NoRecord, |record| {
         ObservedTxn::Record(record.state)
-    }))
+    })
+}
+
+/// Returns when a pending record may have changed.
+async fn await_decision(router: &Router, txn: &TxnRef) -> Result<(), KvError> {
+    let coordinator = router.groups.get(txn.id.coordinator)?;
+    let deadline = clock::now() + CONFIRM_INTERVAL;
+    while !coordinator.is_older_than_answers() {
+        let activity = coordinator.next_activity();
+        let record = coordinator
+            .query_stale(|view| read::txn(view, txn.id))
+            .await?;
+        let is_pending = observed(&record) == ObservedTxn::Record(TxnState::Pending);
+        if !is_pending
+            || clock::timeout_at(deadline, activity).await.is_err()
+            || clock::now() >= deadline
+        {
+            return Ok(());
+        }
+    }
+    clock::sleep(RECORD_POLL_INTERVAL).await;
+    Ok(())
 }
 
 /// Adds the recorded states of these transactions to `decisions`, for a reader that encountered
@@ -118,7 +165,7 @@ pub(crate) async fn learn_decisions(
     decisions: &mut read::Decisions,
 ) -> Result<(), KvError> {
     for txn in txns {
-        match read_record(router, txn).await? {
+        match observed(&read_record(router, txn).await?) {
             ObservedTxn::Record(recorded) => {
                 let state = minikv_base::planted!(
                     "reader-takes-the-old-value",
@@ -184,7 +231,15 @@ pub(crate) async fn finish_everywhere(
     txn: &TxnRef,
     state: TxnState,
 ) -> Result<(), KvError> {
-    let committed = state == TxnState::Committed;
+    let mut committed = None;
+    if state == TxnState::Committed {
+        // Without a record, every participant has the decision.
+        let Some(record) = read_record(router, txn).await? else {
+            return Ok(());
+        };
+        committed = Some(record.prepared);
+    }
+    let committed = committed.as_ref();
     let others = txn
         .participants
         .iter()
@@ -195,11 +250,12 @@ pub(crate) async fn finish_everywhere(
     drop_record(router, txn).await
 }
 
+/// `committed` is `TxnRecord::prepared`, or `None` for an abort.
 pub(super) async fn send_decision(
     router: &Router,
     group: GroupId,
     txn: &TxnRef,
-    committed: bool,
+    committed: Option<&FeedToken>,
 ) -> Result<(), KvError> {
     let member = router.groups.get(group)?;
     match member
@@ -211,18 +267,24 @@ pub(super) async fn send_decision(
     }
 }
 
-fn finish(txn: &TxnRef, committed: bool) -> Body {
+fn finish(txn: &TxnRef, committed: Option<&FeedToken>) -> Body {
     Body::Finish(wire::Finish {
         txn: Some(txn_name(txn.id)),
-        committed,
+        committed: committed.is_some(),
+        prepared: committed.and_then(in_entry),
     })
+}
+
+/// An older cluster version has no positions, and must not get the field.
+pub(super) fn in_entry(prepared: &FeedToken) -> Option<row::FeedToken> {
+    (!prepared.positions().is_empty()).then(|| prepared.to_row())
 }
 
 /// Drops the record. All participants must have the decision.
 pub(super) async fn drop_record(router: &Router, txn: &TxnRef) -> Result<(), KvError> {
     // This command is sent in our session, so it also tells the group that the transaction's own
     // sequence is closed. Only then may the record be dropped.
-    send_decision(router, txn.id.coordinator, txn, false).await?;
+    send_decision(router, txn.id.coordinator, txn, None).await?;
     let coordinator = router.groups.get(txn.id.coordinator)?;
     let confirmed = txn.participants.iter().map(|group| u32::from(group.0));
     let body = Body::DropTxn(wire::DropTxn {

@@ -175,7 +175,7 @@ impl GroupHost {
         if group.id != GroupId::DIRECTORY {
             tasks.push(task::spawn(copies::run(group.clone(), jobs.clone())));
             if !self.router.is_trial {
-                let timers = timers::run(group.clone(), jobs.clone());
+                let timers = timers::run(Arc::downgrade(&self.router), group.clone(), jobs.clone());
                 tasks.push(task::spawn(timers));
             }
         }

@@ -54,6 +54,7 @@ async fn fill(node: &Node) -> Bucket {
         let feed = Body::KeepChanges(wire::KeepChanges {
             limit: 1_000,
             record_uncovered: false,
+            record_contents: false,
         });
         group.propose_idempotent(feed).await.unwrap();
     }

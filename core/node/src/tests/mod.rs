@@ -30,6 +30,7 @@ pub(crate) mod snapshot_resume;
 pub(crate) mod spare_stage;
 pub(crate) mod timekeeping;
 pub(crate) mod transact;
+pub(crate) mod transactions;
 pub(crate) mod ttl;
 pub(crate) mod unlink;
 pub(crate) mod upkeep_drives;

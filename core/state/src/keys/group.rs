@@ -29,6 +29,8 @@ const KEY_INDEX: u8 = 0x15;
 const INDEXED_KEY: u8 = 0x16;
 const HISTORY_START: u8 = 0x17;
 const RESTORED_FEED: u8 = 0x1B;
+const LAST_PREPARE: u8 = 0x30;
+const BUCKET_TXNS: u8 = 0x31;
 
 /// The group itself.
 pub fn the_group() -> Bytes {
@@ -222,6 +224,16 @@ pub fn prepared(txn: TxnId) -> Bytes {
 
 pub fn prepareds() -> KeyRange {
     Key::new(SPACE, PREPARED, 0).range()
+}
+
+/// The latest entry that prepared changes.
+pub(crate) fn last_prepare() -> Bytes {
+    Key::new(SPACE, LAST_PREPARE, 0).done()
+}
+
+/// The transactions that were applied to a bucket, and its reservations.
+pub(crate) fn bucket_txns(bucket: BucketId) -> Bytes {
+    Key::new(SPACE, BUCKET_TXNS, 8).u64(bucket.0).done()
 }
 
 /// How many contents refer to a payload. It is a group-level row, because the pieces of one

@@ -274,6 +274,10 @@ impl ApplyContext<'_> {
             etag: str::from_utf8(put.new.etag).ok()?.to_owned(),
             size: put.new.size,
             meta: Bytes::copy_from_slice(put.new.meta),
+            tags: Bytes::copy_from_slice(put.new.tags),
+            content: put
+                .inline
+                .and_then(|inline| self.keep_inline(&inline, put.new.size).ok()),
             ..version(seq)
         };
         let old = key.old.map(|old| version(old.seq));

@@ -4,10 +4,13 @@
 //! returned. The age of the view does not matter, because feed rows are never inserted before an
 //! existing one.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use minikv_base::ids::{BucketId, GroupId, VShard, VersionId};
-use minikv_base::types::content::Malformed;
+use minikv_base::types::content::{Content, Malformed};
 use minikv_base::types::{
-    ChangeCause, ChangeFilter, ChangeKind, FeedPosition, KeyChange, Revision,
+    ChangeCause, ChangeFilter, ChangeKind, FeedPosition, FeedToken, KeyChange, Revision,
 };
 use minikv_proto::row;
 use minikv_storage::engine::{EngineError, View};
@@ -78,6 +81,75 @@ pub fn after_gap(view: &dyn View, from: FeedPosition) -> Result<Option<FeedPosit
 pub fn feed_needs_upgrade(view: &dyn View) -> Result<bool, EngineError> {
     let feed = row::<row::Feed>(view, &keys::feed())?;
     Ok(feed.is_some_and(|feed| !feed.records_uncovered))
+}
+
+/// Whether the group has a feed that records the contents of puts.
+pub fn feed_records_contents(view: &dyn View) -> Result<bool, EngineError> {
+    let feed = row::<row::Feed>(view, &keys::feed())?;
+    Ok(feed.is_some_and(|feed| feed.records_contents))
+}
+
+/// The changes of one entry from `from` on. `None` if they are not retained, or not in this view yet.
+pub fn rest_of_entry(
+    view: &dyn View,
+    group: GroupId,
+    from: FeedPosition,
+    filter: &ChangeFilter,
+) -> Result<Option<Vec<KeyChange>>, EngineError> {
+    if !retained_changes(view)?.contains(&from) {
+        return Ok(None);
+    }
+    let (first, end) = (
+        keys::change(from.index, from.ordinal),
+        keys::change(from.index, u32::MAX),
+    );
+    let mut changes = Vec::new();
+    for (ordinal, found) in (from.ordinal..=u32::MAX).zip(view.scan(&first, &end)) {
+        let (key, change) = found?;
+        let change: row::Change = decode(&key, change)?;
+        if is_asked_for(&change, filter) {
+            let position = FeedPosition { ordinal, ..from };
+            changes.push(sound(&key, change_of_row(change, group, position))?);
+        }
+    }
+    Ok(Some(changes))
+}
+
+/// The positions whose changes the view has.
+pub fn retained_changes(view: &dyn View) -> Result<Range<FeedPosition>, EngineError> {
+    let (feed, end) = feed(view)?.unwrap_or_default();
+    Ok(FeedPosition {
+        index: feed.whole_from,
+        ..end
+    }..end)
+}
+
+/// The first two fields of a `row::Change`.
+#[derive(prost::Message)]
+pub struct ChangedKey {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: bytes::Bytes,
+}
+
+/// The keys that changed from `from` on, in order. `from` must be retained.
+pub fn changed_keys(
+    view: &dyn View,
+    from: FeedPosition,
+) -> impl Iterator<Item = Result<(FeedPosition, ChangedKey), EngineError>> {
+    let range = keys::changes_from(from.index, from.ordinal);
+    super::rows(view, range, move |key, changed: ChangedKey| {
+        let (index, ordinal) = keys::parse_change(key)?;
+        Some((
+            FeedPosition {
+                index,
+                ordinal,
+                ..from
+            },
+            changed,
+        ))
+    })
 }
 
 /// At most `max` changes from `from` on.
@@ -222,6 +294,14 @@ fn change_of_row(
         time_ms: change.time_ms,
         origin: change.origin,
         meta: change.meta,
+        content: change
+            .content
+            .map(|content| Content::of_row(Some(&content)))
+            .transpose()?,
+        txn: change
+            .txn
+            .map(|txn| FeedToken::from_row(Some(&txn)).map(Arc::new))
+            .transpose()?,
         group,
         position,
     })

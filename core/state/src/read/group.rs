@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use minikv_base::ids::{BucketId, StageId, TenantId, TxnId, VShard};
+use minikv_base::types::FeedToken;
 use minikv_base::types::{AccountId, QuotaAmount, Versioning};
 use minikv_proto::row;
 use minikv_storage::engine::{EngineError, View};
@@ -316,12 +317,15 @@ pub fn deleted_buckets_in_use(view: &dyn View) -> Result<Vec<BucketId>, EngineEr
 pub struct TxnRecord {
     pub txn: TxnRef,
     pub state: TxnState,
+    /// Where it was prepared. Only a committed transaction with `TxnPart::age_ms` has positions.
+    pub prepared: FeedToken,
 }
 
 fn txn_of_row(record: row::Txn) -> Option<TxnRecord> {
     Some(TxnRecord {
         txn: TxnRef::of_row(&record.txn?).ok()?,
         state: TxnState::of_row(record.state).ok()?,
+        prepared: FeedToken::from_row(record.prepared.as_ref()).ok()?,
     })
 }
 
@@ -362,6 +366,11 @@ pub fn prepared(view: &dyn View, id: TxnId) -> Result<Option<PreparedPart>, Engi
     prepared_of_row(prepared)
         .map(Some)
         .ok_or_else(|| damaged(&key, "prepared part"))
+}
+
+/// Whether a prepared part holds a key of the bucket.
+pub fn has_intents(view: &dyn View, bucket: BucketId) -> Result<bool, EngineError> {
+    Ok(row::<row::Bucket>(view, &keys::bucket(bucket))?.is_some_and(|row| row.intents > 0))
 }
 
 pub fn prepareds(view: &dyn View) -> Result<Vec<PreparedPart>, EngineError> {

@@ -28,7 +28,7 @@ pub use lifecycle::*;
 use minikv_base::ids::TxnId;
 use minikv_base::types::content::Malformed;
 use minikv_storage::engine::{EngineError, View};
-pub use object::{VersionTimer, timer_of, version};
+pub use object::{Candidates, VersionTimer, is_checked, timer_of, version};
 pub(crate) use object::{Visible, version_of_row, visible};
 pub use packs::*;
 use prost::Message;

@@ -159,6 +159,67 @@ pub fn version(
     Ok(Lookup::Known(Some(version)))
 }
 
+/// A key's newest version, which may be a delete marker, without and with its undecided transaction.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Candidates {
+    pub old: Option<Version>,
+    pub new: Option<Box<(TxnRef, Option<Version>)>>,
+}
+
+impl Candidates {
+    pub fn read(
+        view: &dyn View,
+        vshard: VShard,
+        bucket: BucketId,
+        key: &Bytes,
+    ) -> Result<Candidates, EngineError> {
+        let current = row(view, &keys::current(vshard, bucket, key))?;
+        Candidates::from_row(vshard, bucket, key, current.unwrap_or_default())
+    }
+
+    pub(crate) fn from_row(
+        vshard: VShard,
+        bucket: BucketId,
+        key: &Bytes,
+        current: row::Current,
+    ) -> Result<Candidates, EngineError> {
+        let convert = |version: Option<row::Version>, ttl_ms| {
+            let convert =
+                |version| version_of_row(vshard, bucket, key.clone(), version, true, ttl_ms);
+            sound(key, version.map(convert).transpose())
+        };
+        let old = convert(
+            current.version,
+            current.timer.map_or(0, |timer| timer.ttl_ms),
+        )?;
+        let Some(row::Intent {
+            txn,
+            write: Some(write),
+            ttl_ms,
+            ..
+        }) = current.intent
+        else {
+            return Ok(Candidates { old, new: None });
+        };
+        let txn = sound(key, TxnRef::of_row(&txn.unwrap_or_default()))?;
+        let new = match write {
+            row::intent::Write::Put(version) => convert(Some(version), ttl_ms)?,
+            // Only a bucket that never had versioning has such intents.
+            row::intent::Write::Remove(_) => None,
+        };
+        let new = Some(Box::new((txn, new)));
+        Ok(Candidates { old, new })
+    }
+}
+
+/// Whether undecided transactions check the key without writing it.
+pub fn is_checked(view: &dyn View, bucket: BucketId, key: &Bytes) -> Result<bool, EngineError> {
+    let current: Option<row::Current> =
+        row(view, &keys::current(VShard::of(bucket, key), bucket, key))?;
+    let intent = current.and_then(|current| current.intent);
+    Ok(intent.is_some_and(|intent| intent.write.is_none()))
+}
+
 /// The TTL of a version that was the newest when it was read.
 pub enum VersionTimer {
     Running(row::Timer),

@@ -167,6 +167,7 @@ fn largest_entries_fit_with_the_most_snapshots() {
     w.done(Body::KeepChanges(wire::KeepChanges {
         limit: 1000,
         record_uncovered: true,
+        record_contents: false,
     }));
     let items = (0..MAX_EXPIRED).map(|number| {
         let key = number.to_string();

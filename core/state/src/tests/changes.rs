@@ -32,6 +32,7 @@ fn keep_changes(limit: u64, record_uncovered: bool) -> Body {
     Body::KeepChanges(wire::KeepChanges {
         limit,
         record_uncovered,
+        record_contents: false,
     })
 }
 

@@ -141,6 +141,7 @@ impl BucketFixture {
             true => Body::Commit(wire::Commit {
                 receipt: None,
                 txn: Some(txn_name(txn.id)),
+                prepared: None,
             }),
             false => Body::Aborted(wire::Aborted {
                 txn: Some(txn.to_row()),

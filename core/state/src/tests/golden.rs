@@ -520,6 +520,7 @@ fn golden_rows_of_a_group() {
             txn: Some(txn().to_row()),
             state,
             deadline_ms: 3,
+            prepared: None,
         },
     );
     check_row(
@@ -534,6 +535,7 @@ fn golden_rows_of_a_group() {
             close_bucket: B.0,
             prepared_ms: 4,
             renewals: Vec::new(),
+            reserved_buckets: Vec::new(),
         },
     );
     check_row(
@@ -943,6 +945,7 @@ pub(super) fn all_entries() -> Vec<Body> {
         Body::KeepChanges(wire::KeepChanges {
             limit: 100_000,
             record_uncovered: false,
+            record_contents: false,
         }),
         Body::Renew(wire::Renew {
             target: target(),
@@ -971,6 +974,7 @@ pub(super) fn all_entries() -> Vec<Body> {
         Body::Commit(wire::Commit {
             txn: txn_name,
             receipt: None,
+            prepared: None,
         }),
         Body::Aborted(wire::Aborted {
             txn: Some(txn().to_row()),
@@ -978,6 +982,7 @@ pub(super) fn all_entries() -> Vec<Body> {
         Body::Finish(wire::Finish {
             txn: txn_name,
             committed: true,
+            prepared: None,
         }),
         Body::DropTxn(wire::DropTxn {
             txn: txn_name,

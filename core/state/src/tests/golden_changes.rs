@@ -24,6 +24,7 @@ fn golden_rows_of_the_feed() {
         rows: 99,
         limit: 100_000,
         records_uncovered: false,
+        records_contents: false,
     };
     check_row("feed", keys::feed(), &feed);
     let feed = row::Feed {
@@ -72,6 +73,7 @@ fn golden_entry_that_records_uncovered_versions() {
     let body = Body::KeepChanges(wire::KeepChanges {
         limit: 100_000,
         record_uncovered: true,
+        record_contents: false,
     });
     let entry = Entry {
         now_ms: 1_700_000_000_123,

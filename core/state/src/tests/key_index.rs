@@ -32,6 +32,7 @@ fn indexed_world() -> World {
 
 fn listing(bucket: BucketId, request: ListRequest) -> GroupListing {
     GroupListing {
+        is_atomic: false,
         vshards: (0..=255).map(VShard).collect(),
         bucket,
         request,
@@ -295,6 +296,7 @@ fn long_entries_do_not_outrun_the_trimming_of_the_change_feed() {
     w.done(Body::KeepChanges(wire::KeepChanges {
         limit: 200,
         record_uncovered: true,
+        record_contents: false,
     }));
     let b = w.bucket(1, Versioning::Enabled);
     for _ in 0..6 {

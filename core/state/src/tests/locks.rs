@@ -391,6 +391,7 @@ fn transactions_cannot_bypass_object_lock() {
     w.done(Body::Finish(wire::Finish {
         txn: Some(name),
         committed: true,
+        prepared: None,
     }));
     let two = w.get(b, "two").unwrap().id;
     assert_eq!(until(&w, b, "two", two), Some(prepared_ms + 3 * DAY));

@@ -92,4 +92,6 @@ mod ttl;
 #[cfg(test)]
 mod ttl_model;
 #[cfg(test)]
+mod txn_order;
+#[cfg(test)]
 mod uploads;

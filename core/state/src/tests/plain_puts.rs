@@ -177,6 +177,7 @@ fn keep_changes(w: &mut World, limit: u64) {
     w.done(Body::KeepChanges(wire::KeepChanges {
         limit,
         record_uncovered: true,
+        record_contents: limit > 1,
     }));
 }
 

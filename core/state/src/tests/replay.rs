@@ -169,6 +169,7 @@ fn changes_replay_identically() {
         w.done(Body::KeepChanges(wire::KeepChanges {
             limit: 40,
             record_uncovered: true,
+            record_contents: false,
         }));
         any_history(&mut w, 2, 300);
         w

@@ -87,6 +87,7 @@ pub(super) fn finish(txn: &TxnRef, committed: bool) -> Body {
     Body::Finish(wire::Finish {
         txn: Some(txn_name(txn.id)),
         committed,
+        prepared: None,
     })
 }
 
@@ -340,6 +341,7 @@ fn decision_is_final_and_a_late_pending_changes_nothing() {
         Body::Commit(wire::Commit {
             receipt: None,
             txn: Some(txn_name(t.id)),
+            prepared: None,
         })
     };
     let aborted = |t: &TxnRef| {

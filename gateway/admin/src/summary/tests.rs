@@ -71,7 +71,12 @@ fn move_is_a_problem_only_if_it_has_stalled_or_stopped() {
     for (is_stalled, age_ms, text, state) in [
         (false, 5_000, "running; half", HealthState::Healthy),
         (true, 5_000, "stalled; half", HealthState::Warning),
-        (false, 60_000, "stopped 60s ago; half", HealthState::Degraded),
+        (
+            false,
+            60_000,
+            "stopped 60s ago; half",
+            HealthState::Degraded,
+        ),
     ] {
         let mut facts = three_nodes();
         let report = MoveReport {

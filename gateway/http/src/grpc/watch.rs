@@ -91,14 +91,14 @@ pub async fn with_values(
     Ok(response)
 }
 
-fn frame(events: Vec<(Event, Option<Bytes>)>, token: String) -> Bytes {
+fn frame(events: Vec<(Event, Option<Bytes>)>, token: String, is_whole: bool) -> Bytes {
     let mut message = WatchValuesResponse::default();
     for (event, value) in events {
         let mut item = ValueEvent::default();
         (item.event, item.value) = (Some(event.into()), value);
         message.events.push(item);
     }
-    message.token = token;
+    (message.token, message.whole) = (token, is_whole);
     // The prefix says that the message is not compressed, and gives its length.
     let mut prefix = vec![0];
     prefix.put_u32(message.encoded_len() as u32);

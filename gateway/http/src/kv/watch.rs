@@ -4,6 +4,7 @@
 //! ```text
 //!   {"type":"put","key":"kv/cfg/a","revision":"…","previous":"…","token":"…"}
 //!   {"type":"token","token":"…"}                                                  first, if there are no changes, and every 10 s
+//!   {…,"whole":true}                                                              all lines so far are whole transactions
 //! ```
 //! Always true: an unusable token produces an error response, not a stream that ends immediately.
 //! The last token is the position to resume from.
@@ -51,6 +52,10 @@ pub struct Line {
     /// The token to resume from after this line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
+    /// Set if all events up to and including this line consist of whole transactions. The first such
+    /// line follows every change that was committed before the watch began.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub whole: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<Said>,
 }
@@ -63,7 +68,7 @@ impl From<Event> for Line {
             revision: Some(event.revision.to_string()),
             previous: event.previous.map(|revision| revision.to_string()),
             token: Some(event.token),
-            error: None,
+            ..Line::default()
         }
     }
 }
@@ -94,19 +99,20 @@ impl ValueLine {
     }
 }
 
-fn lines_of(events: Vec<(Event, Option<Bytes>)>, token: String) -> Vec<ValueLine> {
-    if events.is_empty() {
+fn lines_of(events: Vec<(Event, Option<Bytes>)>, token: String, is_whole: bool) -> Vec<ValueLine> {
+    let line = |(event, value): (Event, _)| ValueLine::new(event.into(), value);
+    let mut lines: Vec<_> = events.into_iter().map(line).collect();
+    let mut last = lines.pop().unwrap_or_else(|| {
         let line = Line {
             kind: "token".to_owned(),
             token: Some(token),
             ..Line::default()
         };
-        return vec![ValueLine::new(line, None)];
-    }
-    events
-        .into_iter()
-        .map(|(event, value)| ValueLine::new(event.into(), value))
-        .collect()
+        ValueLine::new(line, None)
+    });
+    last.event.whole = is_whole;
+    lines.push(last);
+    lines
 }
 
 /// The stream format that the client requested.
@@ -176,7 +182,9 @@ pub async fn watch(call: KvHttpCall) -> Result<Response, KvErrorResponse> {
             let (lines, watch) = match watch.next(&ops).await {
                 Ok(None) => return None,
                 Ok(Some(page)) => (
-                    page.encode(|events, token| form.write(&lines_of(events, token))),
+                    page.encode(|events, token, is_whole| {
+                        form.write(&lines_of(events, token, is_whole))
+                    }),
                     Some(watch),
                 ),
                 Err(refused) => {
@@ -215,14 +223,18 @@ mod tests {
             revision: Revision(2),
             previous: Some(Revision(1)),
             token: "T1".to_owned(),
+            written: None,
         };
         let json = r#"{"type":"put","key":"kv/a\nb","revision":"0000000000000002","previous":"0000000000000001","token":"T1"}"#;
-        let lines = lines_of(vec![(event, None)], "T2".to_owned());
+        let lines = lines_of(vec![(event, None)], "T2".to_owned(), false);
         assert_eq!(Form::Lines.write(&lines), format!("{json}\n"));
         let sent = Form::ServerSentEvents.write(&lines);
         assert_eq!(sent, format!("event: put\nid: T1\ndata: {json}\n\n"));
-        let quiet = lines_of(Vec::new(), "T2".to_owned());
+        let quiet = lines_of(Vec::new(), "T2".to_owned(), true);
         let quiet = Form::Lines.write(&quiet);
-        assert_eq!(quiet, "{\"type\":\"token\",\"token\":\"T2\"}\n");
+        assert_eq!(
+            quiet,
+            "{\"type\":\"token\",\"token\":\"T2\",\"whole\":true}\n"
+        );
     }
 }

@@ -334,6 +334,8 @@ pub(crate) mod tests {
             before: None,
             after: Some(Revision(1)),
             uncovered_is_marker: None,
+            content: None,
+            txn: None,
             origin: Bytes::new(),
             meta: Bytes::new(),
             version: VersionId(1),

@@ -196,6 +196,8 @@ mod tests {
             before: None,
             after: Some(Revision(0x2a_1000)),
             uncovered_is_marker: None,
+            content: None,
+            txn: None,
             origin: bytes::Bytes::new(),
             meta: bytes::Bytes::new(),
             version: VersionId(1),

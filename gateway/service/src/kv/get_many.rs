@@ -1,4 +1,5 @@
-//! Reads several keys in one call. Each read is current, but together they are not a snapshot.
+//! Reads several keys in one call. Each read is current, and together they never show part of a
+//! transaction.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,7 +11,7 @@ use minikv_model::object::record::ObjectRecord;
 
 use super::default_bucket::is_default_name;
 use super::{Get, KeyName, KvCallError, KvErrorKind, KvItem, KvValue};
-use crate::ops::{Batch, MAX_VALUE_BYTES, OpContext, PlainValues, PreparedGet};
+use crate::ops::{Batch, MAX_VALUE_BYTES, OpContext, OpError, PlainValues, PreparedGet};
 use crate::store::{Revision, Version};
 use crate::tenancy::metering::TrafficCounts;
 use crate::tenancy::request_memory::MemoryNeed;
@@ -19,6 +20,8 @@ use crate::tenancy::request_memory::MemoryNeed;
 pub const MAX_KEYS: usize = 1_000;
 /// Maximum concurrent reads.
 const AT_ONCE: usize = 16;
+/// How often the keys are looked up, if a value is gone each time before it has been read.
+const MAX_ATTEMPTS: usize = 8;
 
 /// Why a multi-key read failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,18 +92,38 @@ async fn get_in(
     ctx: &OpContext,
     caller: &Caller,
     batch: &Batch<'_>,
-    names: Vec<KeyName>,
+    mut names: Vec<KeyName>,
     most: u64,
 ) -> Result<Vec<Option<KvItem>>, GetManyError> {
+    let mut attempts = 1;
+    let items = loop {
+        match read(batch, &mut names, most).await {
+            Ok(items) => break items,
+            Err((_, OpError::Replaced)) if attempts < MAX_ATTEMPTS => attempts += 1,
+            Err((name, error)) => {
+                let refused = match &name {
+                    Some(name) => KvCallError::of(error, name),
+                    None => KvCallError::of(error, &"these keys"),
+                };
+                return Err(GetManyError { name, refused });
+            }
+        }
+    };
+    count(ctx, caller, &items);
+    Ok(items)
+}
+
+/// Looks the keys up together, and reads those versions. Leaves `names` as it is if it fails.
+async fn read(
+    batch: &Batch<'_>,
+    names: &mut Vec<KeyName>,
+    most: u64,
+) -> Result<Vec<Option<KvItem>>, (Option<KeyName>, OpError)> {
     let keys = names
         .iter()
         .map(|name| (name.bucket.as_str(), name.key.as_str()));
     let known = match batch.get_plain(keys.collect(), most).await {
-        PlainValues::All(values) => {
-            let items: Vec<_> = names.into_iter().zip(values).map(item).collect();
-            count(ctx, caller, &items);
-            return Ok(items);
-        }
+        PlainValues::All(values) => return Ok(names.drain(..).zip(values).map(item).collect()),
         PlainValues::Unhandled(known) => known,
     };
     let len = match &known {
@@ -108,28 +131,23 @@ async fn get_in(
         None => names.len() as u64 * MAX_VALUE_BYTES,
     };
     let memory = MemoryNeed::values(most.min(len));
-    memory.reserve().await.map_err(|error| GetManyError {
-        name: None,
-        refused: error.into(),
-    })?;
+    memory
+        .reserve()
+        .await
+        .map_err(|error| (None, error.into()))?;
     let requests = names.iter().map(|name| Get::whole(name.clone()).call());
     let requests: Vec<_> = requests.collect();
     let gets = batch.prepare_gets(&requests, known).await;
     let taken = &AtomicU64::new(0);
     let mut reads = Vec::with_capacity(names.len());
-    for (name, get) in names.into_iter().zip(gets) {
+    for (name, get) in names.iter().zip(gets) {
         reads.push(async move {
             // Boxed, so that only the reads in progress take up the space of their futures.
             let read = Box::pin(one(get, name.clone(), most, taken)).await;
-            read.map_err(|refused| GetManyError {
-                name: Some(name),
-                refused,
-            })
+            read.map_err(|error| (Some(name.clone()), error))
         });
     }
-    let items: Vec<_> = read_ahead(stream::iter(reads), AT_ONCE, Outputs::try_collect).await?;
-    count(ctx, caller, &items);
-    Ok(items)
+    read_ahead(stream::iter(reads), AT_ONCE, Outputs::try_collect).await
 }
 
 fn count(ctx: &OpContext, caller: &Caller, items: &[Option<KvItem>]) {
@@ -164,17 +182,18 @@ async fn one(
     name: KeyName,
     most: u64,
     taken: &AtomicU64,
-) -> Result<Option<KvItem>, KvCallError> {
-    let found = get.get().await;
-    let found = match found.map_err(|error| KvCallError::of(error, &name)) {
-        Ok(reply) => KvValue::of(reply),
-        Err(refused) if refused.why == KvErrorKind::NoSuchKey => return Ok(None),
-        Err(refused) => return Err(refused),
+) -> Result<Option<KvItem>, OpError> {
+    let found = match get.get().await {
+        Err(OpError::NoSuchKey { .. } | OpError::NoSuchVersion { .. }) => return Ok(None),
+        found => KvValue::of(found?),
     };
     let (size, revision) = (found.head.size, found.head.revision);
     let has_room = || taken.fetch_add(size, Ordering::Relaxed) + size <= most;
     let value = match size <= MAX_VALUE_BYTES && has_room() {
-        true => Some(found.collect(&name).await?),
+        true => {
+            let value = found.content.collect().await;
+            Some(value.map_err(|error| OpError::reading(error, &name.bucket, &name.key))?)
+        }
         false => None,
     };
     Ok(Some(KvItem {

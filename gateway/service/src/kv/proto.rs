@@ -25,6 +25,7 @@ impl From<Events> for WatchResponse {
         WatchResponse {
             events: next.events.into_iter().map(wire::Event::from).collect(),
             token: next.token,
+            whole: next.is_whole,
         }
     }
 }

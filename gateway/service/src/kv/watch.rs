@@ -9,7 +9,11 @@
 //!   permanently. A client that sees any other value has missed an event;
 //! * a delete marker deletes the key, and removing the marker writes it again with its old
 //!   revision. Changes that do not affect the value (tags, locks, noncurrent versions) produce no
-//!   event.
+//!   event;
+//! * a page is marked as whole only if all events so far consist of whole transactions, and include
+//!   those that were committed before the watch began.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use minikv_model::auth::caller::{CallParams, Caller};
@@ -18,16 +22,16 @@ use super::default_bucket::is_default_name;
 use super::{KeyName, KvCallError};
 use crate::ops::{
     self, Awaited, Changes, ObjectChange, ObjectWatch, OpContext, OpError, ValueReader,
-    WatchObjects, WatchToken,
+    WantedValue, WatchObjects, WatchToken,
 };
-use crate::store::{ChangeCause, ChangeKind, Revision};
+use crate::store::{ChangeCause, ChangeKind, Revision, Version};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::memory_pool::Reservation;
 use crate::tenancy::page_memory::until_sent;
 
 /// A special token that requests only future changes.
 pub const NOW: &str = "now";
-/// The most events whose keys are looked up together.
+/// The most values that are read together.
 const VALUES_PER_PAGE: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +62,8 @@ pub struct Event {
     pub previous: Option<Revision>,
     /// The token to resume from after this event.
     pub token: String,
+    /// Where the value of a recent put is, even if the key has changed again.
+    pub written: Option<Box<Version>>,
 }
 
 /// The next page of events.
@@ -67,6 +73,8 @@ pub struct Events {
     pub events: Vec<Event>,
     /// The position after all of these events.
     pub token: String,
+    /// Whether all events so far consist of whole transactions.
+    pub is_whole: bool,
 }
 
 /// A reader of events.
@@ -108,26 +116,34 @@ impl Watch {
         if matches!(watch, Err(OpError::NoSuchBucket { .. })) && is_default_name(caller, &bucket) {
             watch = Box::pin(ops::watch_early(ctx, caller, request)).await;
         }
-        match watch {
-            Ok(watch) => Ok(Watch {
-                bucket,
-                prefix,
-                watch,
-            }),
-            Err(error) => Err(refused(error, &bucket)),
+        let mut watch = watch.map_err(|error| refused(error, &bucket))?;
+        if !watch.is_early() {
+            watch.follower.enable_marks().await;
+            if token == NOW && watch.follower.keeps_marks_under_load() {
+                watch.skip_to_mark().await;
+            }
         }
+        Ok(Watch {
+            bucket,
+            prefix,
+            watch,
+        })
     }
 
     /// Returns the next page of events. The first call returns immediately. Later calls return when
-    /// there are events, or after 10 s without any. `None` means that the server is shutting down
-    /// or the caller's key is no longer valid; start a new watch with the last token.
+    /// there are events or a new mark, or after 10 s without either. `None` means that the server is
+    /// shutting down or the caller's key is no longer valid; start a new watch with the last token.
     pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Events>, KvCallError> {
         while self.watch.is_early() {
             let awaited = Box::pin(self.watch.await_bucket(ctx)).await;
             match awaited.map_err(|error| refused(error, &self.bucket))? {
                 Awaited::Token(token) => {
                     let (events, token) = (Vec::new(), token.to_string());
-                    return Ok(Some(Events { events, token }));
+                    return Ok(Some(Events {
+                        events,
+                        token,
+                        is_whole: true,
+                    }));
                 }
                 Awaited::Created(caller, token) => {
                     let (bucket, prefix) = (self.bucket.clone(), self.prefix.clone());
@@ -139,13 +155,21 @@ impl Watch {
         }
         let next = self.watch.next(ctx).await;
         let next = next.map_err(|error| refused(error, &self.bucket))?;
-        Ok(next.map(|Changes { changes, token, .. }| Events {
-            events: changes
-                .into_iter()
-                .filter_map(|change| event(&self.bucket, change))
-                .collect(),
-            token: token.to_string(),
-        }))
+        Ok(next.map(
+            |Changes {
+                 changes,
+                 token,
+                 is_whole,
+                 ..
+             }| Events {
+                is_whole,
+                events: changes
+                    .into_iter()
+                    .filter_map(|change| event(&self.bucket, change))
+                    .collect(),
+                token: token.to_string(),
+            },
+        ))
     }
 }
 
@@ -161,16 +185,17 @@ pub struct ValueWatch {
 pub struct ValueEvents {
     events: Vec<(Event, Option<Bytes>)>,
     token: String,
+    is_whole: bool,
     memory: Option<Reservation>,
 }
 
 impl ValueEvents {
-    /// Encodes the events and the token after them. The result holds their memory until it is sent.
+    /// Encodes the events, the token after them, and the mark. The result holds their memory until it is sent.
     pub fn encode(
         self,
-        encode: impl FnOnce(Vec<(Event, Option<Bytes>)>, String) -> Bytes,
+        encode: impl FnOnce(Vec<(Event, Option<Bytes>)>, String, bool) -> Bytes,
     ) -> Bytes {
-        let bytes = encode(self.events, self.token);
+        let bytes = encode(self.events, self.token, self.is_whole);
         match self.memory {
             Some(memory) => until_sent(bytes, memory),
             None => bytes,
@@ -200,17 +225,17 @@ impl ValueWatch {
         let (values, memory) = match &mut self.values {
             None => (vec![None; page.events.len()], None),
             Some(reader) => {
-                let keys: Vec<_> = page
-                    .events
-                    .iter()
-                    .take(VALUES_PER_PAGE)
-                    .map(|event| (&*event.name.key, event.revision))
-                    .collect();
+                let keys = wanted_values(&page.events);
                 let read = Box::pin(reader.read(ctx, &self.watch.watch, &keys)).await;
+                if std::mem::take(&mut reader.missed_a_value) {
+                    page.is_whole = false;
+                    self.watch.watch.follower.doubt();
+                }
                 read.map_err(|error| refused(error, &self.watch.bucket))?
             }
         };
         let events: Vec<_> = page.events.drain(..values.len()).zip(values).collect();
+        let is_whole = page.is_whole && page.events.is_empty();
         let token = match events.last() {
             Some((last, _)) if !page.events.is_empty() => {
                 self.pending = Some(page);
@@ -221,9 +246,34 @@ impl ValueWatch {
         Ok(Some(ValueEvents {
             events,
             token,
+            is_whole,
             memory,
         }))
     }
+}
+
+/// The values for the first events. One that a later event of the page replaces is omitted, so that a
+/// watcher of busy keys does less work the further it falls behind.
+fn wanted_values(events: &[Event]) -> Vec<Option<WantedValue<'_>>> {
+    let last: BTreeMap<_, _> = events
+        .iter()
+        .map(|event| &event.name.key)
+        .zip(0..)
+        .collect();
+    let (mut wanted, mut count) = (Vec::new(), 0);
+    for (at, event) in events.iter().enumerate() {
+        let has_value = event.kind == EventKind::Put && last.get(&event.name.key) == Some(&at);
+        count += usize::from(has_value);
+        if count > VALUES_PER_PAGE {
+            break;
+        }
+        wanted.push(has_value.then(|| WantedValue {
+            key: &event.name.key,
+            revision: event.revision,
+            written: event.written.as_deref(),
+        }));
+    }
+    wanted
 }
 
 fn refused(error: OpError, bucket: &str) -> KvCallError {
@@ -256,5 +306,6 @@ fn event(bucket: &str, found: ObjectChange) -> Option<Event> {
         revision: change.after.unwrap_or(change.revision),
         previous: change.before,
         token: token.to_string(),
+        written: change.written().map(Box::new),
     })
 }

@@ -15,7 +15,6 @@ use minikv_model::object::name::ObjectKey;
 
 use crate::ops::authorize::{self, ResolvedBucket};
 use crate::ops::delete_object::delete_one;
-use crate::ops::error::while_replaced;
 use crate::ops::get_object::read;
 use crate::ops::head_object::permit_in;
 use crate::ops::plain_values::{self, Lookups, PlainPut, PlainValues};
@@ -261,14 +260,14 @@ impl<'a> Batch<'a> {
 }
 
 impl PreparedGet<'_> {
+    /// `OpError::Replaced` means that all keys must be looked up again, because a transaction may
+    /// have replaced several.
     pub async fn get(self) -> Result<GetReply, OpError> {
         let (Batch { ctx, caller, .. }, request) = (self.batch, self.request);
         let Some((access, found)) = self.found else {
             return Box::pin(get_object(ctx, caller, request.clone())).await;
         };
-        let mut known = Some(Box::new(access.accept(found)?));
-        Ok(while_replaced(|| read(ctx, &access, request, known.take()))
-            .await?
-            .reply)
+        let known = Some(Box::new(access.accept(found)?));
+        Ok(read(ctx, &access, request, known).await?.reply)
     }
 }

@@ -184,7 +184,7 @@ pub(crate) use watch_objects::early::{Awaited, early_token, watch_early};
 pub use watch_objects::{
     Changes, ObjectChange, ObjectWatch, UnboundedResponse, WatchObjects, WatchToken, watch_objects,
 };
-pub(crate) use watch_values::ValueReader;
+pub(crate) use watch_values::{ValueReader, WantedValue};
 
 use crate::federation::Federation;
 use crate::outbound::Outbound;

@@ -4,13 +4,14 @@
 //! Always true:
 //! * each key is shown as it was at some moment between request and response, and all previously
 //!   acknowledged writes are visible;
+//! * a page never shows part of a transaction;
 //! * a page holds at most `MAX_PAGE_BYTES` of values plus one more value, and says where the next
 //!   page starts;
 //! * values are returned only to callers that may read the key.
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
-use minikv_base::env::task::read_ahead;
+use futures::{TryStreamExt, stream};
+use minikv_base::env::task::{Outputs, read_ahead};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::listing::MAX_PAGE;
@@ -18,12 +19,13 @@ use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::token::ListingScope;
 
 use crate::ops::authorize::{self, AuthorizedBucket};
+use crate::ops::error::while_replaced;
 use crate::ops::list_objects::text;
 use crate::ops::reading::Readable;
 use crate::ops::version::record_of;
 use crate::ops::watch_objects::token_now;
-use crate::ops::{GetObject, OpContext, OpError, WatchToken, get_object};
-use crate::store::{ListItem, ListRequest, Revision, Version};
+use crate::ops::{OpContext, OpError, WatchToken};
+use crate::store::{ListItem, Revision, Version};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::request_memory::MemoryNeed;
 
@@ -33,7 +35,7 @@ pub const MAX_VALUE_BYTES: u64 = 1 << 20;
 /// MiB, the default message size limit of gRPC clients.
 const MAX_PAGE_BYTES: u64 = 7 << 18;
 /// The number of values read concurrently.
-const AT_ONCE: usize = 4;
+const AT_ONCE: usize = 16;
 
 /// Where a page begins.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -101,76 +103,106 @@ pub async fn range_objects(
         RangeStart::Token(_) => None,
     };
     MemoryNeed::listing(request.max as u64).reserve().await?;
-    let scan = ListRequest {
-        prefix: request.prefix.clone().into(),
-        after: after.into(),
-        max: request.max.clamp(1, MAX_PAGE),
-        ..ListRequest::default()
-    };
-    let scanned = bucket.store().scan_at_most(&bucket, scan, 1).await;
-    let scanned = scanned.map_err(|error| OpError::kv(error, &bucket.name, ""))?;
+    let after = Bytes::from(after);
+    let (lines, next) = while_replaced(|| page(ctx, &bucket, &request, after.clone())).await?;
+    let next = next.map(|after| ctx.tokens().seal(listing, &after));
+    Ok(RangeReply { lines, next, watch })
+}
 
-    let mut next = scanned.next.map(|next| next.after);
-    next.take_if(|after| {
+/// Returns the lines, and the key after which the next page begins. A value that was replaced since the
+/// listing is an error, because its successor may be part of a transaction.
+async fn page(
+    ctx: &OpContext,
+    bucket: &AuthorizedBucket<'_>,
+    request: &RangeObjects,
+    after: Bytes,
+) -> Result<(Vec<RangeLine>, Option<Bytes>), OpError> {
+    let (prefix, max) = (request.prefix.clone().into(), request.max.min(MAX_PAGE));
+    let listed = Box::pin(
+        bucket
+            .store()
+            .kv()
+            .list_atomically(bucket, prefix, after, max),
+    )
+    .await;
+    let listed = listed.map_err(|error| OpError::kv(error, &bucket.name, ""))?;
+    let is_in_range = |key: &Bytes| {
         request
             .end
             .as_ref()
-            .is_some_and(|end| **after >= *end.as_bytes())
-    });
-    let mut versions: Vec<Version> = Vec::with_capacity(scanned.items.len());
-    for item in scanned.items {
+            .is_none_or(|end| **key < *end.as_bytes())
+    };
+    let mut next = listed.resume.map(|next| next.after).filter(is_in_range);
+    let (mut lines, mut values, mut bytes) = (Vec::<RangeLine>::new(), Vec::new(), 0);
+    for item in &listed.items {
         let ListItem::Version(version) = item else {
             continue;
         };
-        let is_behind = |end: &String| *version.key >= *end.as_bytes();
-        if request.end.as_ref().is_some_and(is_behind) {
-            next = None;
+        if !is_in_range(&version.key) {
             break;
         }
-        versions.push(*version);
+        if bytes >= MAX_PAGE_BYTES {
+            next = lines.last().map(|last| last.key.clone().into());
+            break;
+        }
+        let record = record_of(bucket, version)?;
+        let (key, size) = (text(&version.key), record.size(version.new.size));
+        if request.with_values && size <= MAX_VALUE_BYTES {
+            bucket.permit_version(Action::GetObject, &key, version)?;
+            bytes += size;
+            values.push((lines.len(), &**version, record));
+        }
+        lines.push(RangeLine {
+            key,
+            revision: version.revision(),
+            size,
+            value: None,
+        });
     }
     if request.with_values {
-        let mut len = 0;
-        for version in &versions {
-            len += record_of(&bucket, version)?
-                .size(version.new.size)
-                .min(MAX_VALUE_BYTES);
-        }
-        MemoryNeed::values(len.min(MAX_PAGE_BYTES + MAX_VALUE_BYTES))
-            .reserve()
-            .await?;
+        MemoryNeed::values(bytes).reserve().await?;
+        read_values(ctx, bucket, values, &mut lines).await?;
     }
-    let mut reply = RangeReply {
-        watch,
-        ..RangeReply::default()
-    };
-    let reads = versions.into_iter().map(|version| {
-        let (bucket, request) = (&bucket, &request);
-        async move {
-            let name = version.key.clone();
-            let line = line(ctx, caller, bucket, request, version).await;
-            line.map(|line| (name, line))
-        }
-    });
+    Ok((lines, next))
+}
 
-    let mut bytes = 0;
-    read_ahead(stream::iter(reads), AT_ONCE, async |mut reads| {
-        while let Some(read) = reads.next().await {
-            let (name, line) = read?;
-            if let Some(line) = line {
-                bytes += line.value.as_ref().map_or(0, |value| value.len() as u64);
-                reply.lines.push(line);
+/// Adds the values of these versions to the lines at these positions.
+async fn read_values(
+    ctx: &OpContext,
+    bucket: &AuthorizedBucket<'_>,
+    values: Vec<(usize, &Version, ObjectRecord)>,
+    lines: &mut [RangeLine],
+) -> Result<(), OpError> {
+    let kv = bucket.store().kv();
+    let (small, mut others): (Vec<_>, Vec<_>) =
+        values.into_iter().partition(|(_, version, record)| {
+            let is_plain = record.encryption.is_none() && record.compression.is_none();
+            is_plain && version.new.size <= kv.small_value_limit() as u64
+        });
+    let versions: Vec<_> = small.iter().map(|(_, version, _)| *version).collect();
+    match kv.read_small(&versions).await {
+        Some(read) => small
+            .iter()
+            .zip(read)
+            .for_each(|((at, ..), value)| lines[*at].value = Some(value)),
+        None => others.extend(small),
+    }
+    let mut reads = Vec::with_capacity(others.len());
+    for (at, version, record) in &others {
+        let size = lines[*at].size;
+        reads.push(async move {
+            match Box::pin(value_of(ctx, bucket, version, record, size)).await {
+                Err(OpError::Encryption(_)) => Ok(None),
+                value => value.map(Some),
             }
-            if bytes >= MAX_PAGE_BYTES {
-                next = Some(name);
-                break;
-            }
-        }
-        Ok::<_, OpError>(())
-    })
-    .await?;
-    reply.next = next.map(|after| ctx.tokens().seal(listing, &after));
-    Ok(reply)
+        });
+    }
+    let read: Vec<_> = read_ahead(stream::iter(reads), AT_ONCE, Outputs::try_collect).await?;
+    others
+        .iter()
+        .zip(read)
+        .for_each(|((at, ..), value)| lines[*at].value = value);
+    Ok(())
 }
 
 /// Returns a bound such that `name` is the first possible key after it. Keys are UTF-8, so none
@@ -182,37 +214,6 @@ fn just_before(name: &str) -> Vec<u8> {
         Some(last) => before.extend([last - 1, 0xff]),
     }
     before
-}
-
-/// Builds the result for one key. Returns `None` if the key was deleted in the meantime.
-async fn line(
-    ctx: &OpContext,
-    caller: &Caller,
-    bucket: &AuthorizedBucket<'_>,
-    request: &RangeObjects,
-    version: Version,
-) -> Result<Option<RangeLine>, OpError> {
-    let record = record_of(bucket, &version)?;
-    let key = text(&version.key);
-    let line = RangeLine {
-        revision: version.revision(),
-        size: record.size(version.new.size),
-        value: None,
-        key,
-    };
-    if !request.with_values || line.size > MAX_VALUE_BYTES {
-        return Ok(Some(line));
-    }
-    bucket.permit_version(Action::GetObject, &line.key, &version)?;
-    match value_of(ctx, bucket, &version, &record, line.size).await {
-        Err(OpError::Replaced) => again(ctx, caller, request, line.key).await,
-        Err(OpError::Encryption(_)) => Ok(Some(line)),
-        Err(error) => Err(error),
-        Ok(value) => Ok(Some(RangeLine {
-            value: Some(value),
-            ..line
-        })),
-    }
 }
 
 pub(super) async fn value_of(
@@ -233,38 +234,6 @@ pub(super) async fn value_of(
     };
     let content = readable.read(ctx, 0..size).await?.collect().await;
     content.map_err(|error| OpError::reading(error, &bucket.name, &text(&version.key)))
-}
-
-/// Rereads a key that was overwritten between the listing and the read.
-async fn again(
-    ctx: &OpContext,
-    caller: &Caller,
-    request: &RangeObjects,
-    key: String,
-) -> Result<Option<RangeLine>, OpError> {
-    let get = GetObject {
-        bucket: request.bucket.clone(),
-        key: key.clone(),
-        ..GetObject::default()
-    };
-    let caller = caller.again();
-    let found = match Box::pin(get_object(ctx, &caller, get)).await {
-        Err(OpError::NoSuchKey { .. }) => return Ok(None),
-        found => found?,
-    };
-    let value = match found.head.size <= MAX_VALUE_BYTES {
-        true => {
-            let read = found.content.collect().await;
-            Some(read.map_err(|error| OpError::reading(error, &request.bucket.name, &key))?)
-        }
-        false => None,
-    };
-    Ok(Some(RangeLine {
-        key,
-        revision: found.head.revision,
-        size: found.head.size,
-        value,
-    }))
 }
 
 #[cfg(test)]

@@ -309,12 +309,13 @@ fn decide_write<'a>(
 /// Returns one store for all items. If a bucket changes before the commit, each item in it is
 /// reauthorized.
 fn together(stores: Vec<(BucketId, GatewayStore)>) -> Option<GatewayStore> {
-    let (_, first) = stores.first()?.clone();
+    // Writes follow the checks, and only their stores record the requester.
+    let (_, last) = stores.last()?.clone();
     let still_may = move |changed: &Bucket| {
         let mut in_it = stores.iter().filter(|(bucket, _)| *bucket == changed.id);
         in_it.all(|(_, store)| store.kv().still_may(changed))
     };
-    Some(first.with_recheck(Arc::new(still_may)))
+    Some(last.with_recheck(Arc::new(still_may)))
 }
 
 /// Stores the values without making them visible. On error, all of them are abandoned.

@@ -36,11 +36,14 @@ use crate::tenancy::memory_pool::Reservation;
 
 /// How often an idle watch reports its position.
 const TOKEN_INTERVAL: Duration = Duration::from_secs(10);
+const SKIP_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The size of a page while watchers that do not read hold all memory for larger ones.
 const SMALL_PAGE_BYTES: usize = 16 << 10;
 /// The approximate size of an event with its token, but without its key and metadata.
 const EVENT_BYTES: usize = 512;
+/// For each held entry of a token, in memory and as text.
+const HELD_ENTRY_BYTES: usize = 32;
 /// The limit of a request's headers, and so of metadata that has not been read yet.
 const METADATA_BYTES: usize = 8 << 10;
 
@@ -121,6 +124,8 @@ pub struct Changes {
     pub changes: Vec<ObjectChange>,
     /// Resumes after all of these changes.
     pub token: WatchToken,
+    /// Whether all changes so far consist of whole transactions. Never set without `enable_marks`.
+    pub is_whole: bool,
 }
 
 /// An active watch on a bucket's changes.
@@ -128,7 +133,7 @@ pub struct ObjectWatch {
     pub(super) caller: Caller,
     asked: BucketRef,
     id: BucketId,
-    follower: Follower,
+    pub(crate) follower: Follower,
     /// The changes that were available when the watch started.
     first: Option<Vec<Followed>>,
     /// For the last page, until the connection is ready for another.
@@ -205,6 +210,7 @@ impl ObjectWatch {
         if self.has_expired(ctx) {
             return Ok(None);
         }
+        let is_whole = self.follower.is_whole();
         let caller = self.caller.again();
         let bucket = self.open(ctx, &caller).await?;
         let mut changes = Vec::with_capacity(followed.len());
@@ -228,7 +234,25 @@ impl ObjectWatch {
             owner: bucket.owner.clone(),
             changes,
             token: self.token(self.follower.token().clone()),
+            is_whole,
         }))
+    }
+
+    /// Moves the beginning of a watch from now to a mark. Its token may divide a transaction.
+    /// Skips nothing if no mark comes soon.
+    pub(crate) async fn skip_to_mark(&mut self) {
+        let (start, follower) = (self.follower.token().clone(), &mut self.follower);
+        let skip = async {
+            while !follower.is_whole() {
+                follower.next().await.ok()??;
+            }
+            Some(())
+        };
+        match clock::timeout(SKIP_TIMEOUT, skip).await {
+            Ok(Some(())) => self.first = Some(Vec::new()),
+            // An error recurs with the next page.
+            _ => self.follower.rewind(start),
+        }
     }
 
     pub(crate) fn has_expired(&self, ctx: &OpContext) -> bool {
@@ -239,9 +263,12 @@ impl ObjectWatch {
     /// Reserves memory for a large page. If there is none, most of its changes are read again later.
     fn fit_into_memory(&mut self, ctx: &OpContext, page: &mut Vec<Followed>, reads_records: bool) {
         let (mut bytes, mut small) = (0, 0);
-        for Followed { change, .. } in page.iter() {
+        for Followed { change, token } in page.iter() {
             small += usize::from(bytes < SMALL_PAGE_BYTES);
-            bytes += EVENT_BYTES + change.key.len() + change.meta.len();
+            bytes += EVENT_BYTES
+                + change.key.len()
+                + change.meta.len()
+                + HELD_ENTRY_BYTES * token.held_entries();
             if reads_records && lacks_record(change) {
                 bytes += METADATA_BYTES;
             }
@@ -301,6 +328,7 @@ fn hide_details(bucket: &AuthorizedBucket<'_>, change: &mut KeyChange, shows_req
     let key = String::from_utf8_lossy(&change.key);
     if !bucket.may(Action::GetObject, Some(&key)) {
         change.meta.clear();
+        change.content = None;
     }
 }
 

@@ -1,14 +1,16 @@
-//! Reads the values for a watch's events. The change feed has none, so they come from the keys.
+//! Reads the values for a watch's events. The change feed has none, so they come from the keys, or
+//! from the location that the feed recorded if a key has just been replaced.
 //!
 //! Always true:
 //! * a value is that of its event's revision, and the caller may GET it at that moment;
 //! * values beyond `SMALL_PAGE_BYTES` are read only with reserved memory;
-//! * a value that cannot be delivered is omitted, so that it does not stop the events.
+//! * a value that cannot be delivered is omitted, so that it does not stop the events;
+//! * if that is because it was replaced, the watch is in doubt until the new value has been delivered.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use minikv_base::env::clock;
 use minikv_base::env::task::{Outputs, read_ahead};
 use minikv_base::ids::TenantId;
@@ -30,12 +32,22 @@ const SMALL_PAGE_BYTES: u64 = 4 << 10;
 const MAX_EXPANSION: u64 = 6;
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
 const MEMORY_PAUSE: Duration = Duration::from_millis(20);
-const PARALLEL_READS: usize = 4;
+const PARALLEL_READS: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct ValueReader {
     /// The last wait for memory was in vain. Waiting for every page would make the watch fall behind.
     is_starved: bool,
+    /// A value was omitted because it had been replaced. The caller resets this.
+    pub missed_a_value: bool,
+}
+
+/// The value that belongs in a put event.
+pub(crate) struct WantedValue<'a> {
+    pub key: &'a str,
+    pub revision: Revision,
+    /// `KeyChange::written`.
+    pub written: Option<&'a Version>,
 }
 
 struct StoredValue {
@@ -60,25 +72,27 @@ fn page_of(values: &[Option<StoredValue>], limit: u64) -> (usize, u64) {
 /// A GET of the key explains these errors to the client.
 fn omit_unreadable<T>(result: Result<Option<T>, OpError>) -> Result<Option<T>, OpError> {
     match result {
-        Err(
-            OpError::Denied | OpError::Replaced | OpError::Encryption(_) | OpError::Damaged { .. },
-        ) => Ok(None),
+        Err(OpError::Denied | OpError::Encryption(_) | OpError::Damaged { .. }) => Ok(None),
         result => result,
     }
 }
 
-/// The current version, if its value belongs in the event for this revision.
+/// The version whose value belongs in the event.
 fn select(
     bucket: &AuthorizedBucket<'_>,
-    (key, revision): (&str, Revision),
+    wanted: &WantedValue,
     current: Option<Version>,
 ) -> Result<Option<StoredValue>, OpError> {
-    let Some(version) =
-        current.filter(|found| found.revision() == revision && !found.is_delete_marker)
-    else {
-        return Ok(None);
+    let current = current.filter(|found| found.revision() == wanted.revision);
+    let Some(version) = current.or_else(|| wanted.written.cloned()) else {
+        let may_read = bucket.may(Action::GetObject, Some(wanted.key));
+        return Err(if may_read {
+            OpError::Replaced
+        } else {
+            OpError::Denied
+        });
     };
-    bucket.permit_version(Action::GetObject, key, &version)?;
+    bucket.permit_version(Action::GetObject, wanted.key, &version)?;
     let record = record_of(bucket, &version)?;
     let size = record.size(version.new.size);
     Ok((size <= MAX_VALUE_BYTES).then_some(StoredValue {
@@ -99,41 +113,62 @@ async fn read_one(
 }
 
 impl ValueReader {
-    /// Returns the values for the first one or more events, and the memory for sending them.
+    /// Returns the values for the first one or more events, and the memory for sending them. `None`
+    /// is an event that needs no value.
     pub async fn read(
         &mut self,
         ctx: &OpContext,
         watch: &ObjectWatch,
-        events: &[(&str, Revision)],
+        events: &[Option<WantedValue<'_>>],
     ) -> Result<(Vec<Option<Bytes>>, Option<Reservation>), OpError> {
-        if events.is_empty() {
-            return Ok((Vec::new(), None));
+        if events.iter().all(Option::is_none) {
+            return Ok((vec![None; events.len()], None));
         }
         let caller = watch.caller.again();
         let bucket = watch.open(ctx, &caller).await?;
         let facts: &Bucket = &bucket;
         let keys: Vec<_> = events
             .iter()
-            .map(|(key, _)| (facts, Bytes::copy_from_slice(key.as_bytes())))
+            .flatten()
+            .map(|wanted| (facts, Bytes::copy_from_slice(wanted.key.as_bytes())))
             .collect();
-        let current = bucket.store().current_versions(&keys).await;
+        let mut current = bucket.store().kv().head_applied(&keys).await.into_iter();
         let mut values = Vec::with_capacity(events.len());
-        for (event, found) in events.iter().zip(current) {
-            let found = found.map_err(|error| OpError::kv(error, &bucket.name, event.0));
-            values.push(omit_unreadable(
-                found.and_then(|found| select(&bucket, *event, found)),
-            )?);
+        for event in events {
+            let Some((wanted, found)) = event
+                .as_ref()
+                .and_then(|wanted| Some((wanted, current.next()?)))
+            else {
+                values.push(None);
+                continue;
+            };
+            let found = found.map_err(|error| OpError::kv(error, &bucket.name, wanted.key));
+            let selected = found.and_then(|found| select(&bucket, wanted, found));
+            values.push(self.omit_replaced(omit_unreadable(selected))?);
         }
         let memory = self.fit_into_memory(ctx, caller.tenant, &mut values).await;
         let reads: Vec<_> = values
             .into_iter()
             .map(|value| read_one(ctx, &bucket, value))
             .collect();
-        let values: Vec<Option<Bytes>> =
-            read_ahead(stream::iter(reads), PARALLEL_READS, Outputs::try_collect).await?;
+        let values: Vec<_> =
+            read_ahead(stream::iter(reads), PARALLEL_READS, Outputs::collect).await;
+        let values = values.into_iter().map(|value| self.omit_replaced(value));
+        let values: Vec<Option<Bytes>> = values.collect::<Result<_, _>>()?;
         let len: usize = values.iter().flatten().map(Bytes::len).sum();
         ctx.meter().count(&caller, TrafficCounts::sent(len as u64));
         Ok((values, memory))
+    }
+
+    fn omit_replaced<T>(
+        &mut self,
+        result: Result<Option<T>, OpError>,
+    ) -> Result<Option<T>, OpError> {
+        if matches!(result, Err(OpError::Replaced)) {
+            self.missed_a_value = true;
+            return Ok(None);
+        }
+        result
     }
 
     /// Shortens the page. If no memory becomes available, also drops its larger values.

@@ -165,6 +165,8 @@ pub(super) mod tests {
             before: None,
             after: None,
             uncovered_is_marker: None,
+            content: None,
+            txn: None,
             origin: Bytes::new(),
             meta: Bytes::new(),
             version: VersionId(0),

@@ -169,6 +169,8 @@ mod tests {
             before: None,
             after: Some(Revision(1)),
             uncovered_is_marker: None,
+            content: None,
+            txn: None,
             origin: Bytes::new(),
             meta: Bytes::new(),
             version: VersionId(1),

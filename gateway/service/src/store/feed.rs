@@ -12,19 +12,26 @@
 //!   tail if it misses a page;
 //! * a follower that has seen every page sleeps, and costs nothing until it wants a change;
 //! * without followers nothing is read.
+//!
+//! Elsewhere: keeping transactions together in the tail's pages (`WholeChanges`), and knowing whether a
+//! follower has received only whole ones (`marks`).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::Either;
+use minikv_base::env::task::race;
 use minikv_base::env::{clock, memory, task};
 use minikv_cluster::kv::{
     ChangeFilter, ChangeNotifier, ChangesError, ChangesPage, FeedToken, KeyChange, Kv,
+    WholeChanges, WholePage,
 };
 use parking_lot::Mutex;
 use tokio::sync::broadcast::error::TryRecvError;
 use tokio::sync::{broadcast, oneshot};
 
 use super::GatewayStore;
+use super::marks::{Marks, Settler};
 use super::sleepers::{SleeperKey, Sleepers};
 
 /// The maximum number of pages by which a follower can lag behind the tail.
@@ -46,20 +53,21 @@ fn page_size() -> usize {
 /// Reads new changes once for all followers.
 pub(super) struct Tail {
     kv: Kv,
+    settler: Settler,
     state: Mutex<State>,
 }
 
 struct State {
     /// Everything before this token has been broadcast.
     at: FeedToken,
-    pages: broadcast::Sender<Arc<ChangesPage>>,
+    pages: broadcast::Sender<Arc<WholePage>>,
     sleepers: Sleepers<oneshot::Sender<Wakeup>>,
     is_running: bool,
     /// No more followers are accepted.
     has_ended: bool,
 }
 
-type Pages = broadcast::Receiver<Arc<ChangesPage>>;
+type Pages = broadcast::Receiver<Arc<WholePage>>;
 
 /// The position before which a sleeper wanted nothing, and the pages from there on.
 type Wakeup = (FeedToken, Pages);
@@ -94,6 +102,7 @@ impl Tail {
             has_ended: false,
         };
         Tail {
+            settler: Settler::new(kv.clone()),
             kv,
             state: Mutex::new(state),
         }
@@ -107,9 +116,21 @@ impl Tail {
             (state.at, state.is_running) = (seen.clone(), true);
             // Subscribe before the first page is read, so that no new change is missed.
             let news = self.kv.changed();
-            task::spawn(run(Arc::downgrade(self), news));
+            task::spawn(run(
+                Arc::downgrade(self),
+                WholeChanges::new(seen.clone()),
+                news,
+            ));
         }
         seen.reaches(&state.at).then(|| state.pages.subscribe())
+    }
+
+    /// The tail's position and its pages from there on, if it is running.
+    fn subscribe(&self) -> Option<Wakeup> {
+        let state = self.state.lock();
+        state
+            .is_running
+            .then(|| (state.at.clone(), state.pages.subscribe()))
     }
 
     fn has_ended(&self) -> bool {
@@ -125,21 +146,20 @@ impl Tail {
         state.is_running = false;
     }
 
-    /// Where to continue reading. `None` if there are no followers; the next follower restarts the
-    /// tail.
-    fn next(&self) -> Option<FeedToken> {
+    /// False if there are no followers; the next follower restarts the tail.
+    fn continues(&self) -> bool {
         let mut state = self.state.lock();
         let is_unused = state.pages.receiver_count() == 0 && state.sleepers.by_key.is_empty();
         if is_unused || state.has_ended {
             Tail::cut(&mut state);
-            return None;
+            return false;
         }
-        Some(state.at.clone())
+        true
     }
 
     /// Broadcasts a page, and returns how long to pause before the next one.
-    fn pass_on(&self, page: ChangesPage) -> Duration {
-        let mut state = self.state.lock();
+    fn pass_on(&self, whole: WholePage) -> Duration {
+        let (mut state, page) = (self.state.lock(), &whole.page);
         if page.next == state.at {
             return Duration::ZERO;
         }
@@ -149,23 +169,19 @@ impl Tail {
             }
         }
         state.at = page.next.clone();
-        let followers = state.pages.send(Arc::new(page)).unwrap_or_default();
+        let followers = state.pages.send(Arc::new(whole)).unwrap_or_default();
         PAUSE_PER_FOLLOWER * u32::try_from(followers).unwrap_or(u32::MAX)
     }
 }
 
-async fn run(tail: Weak<Tail>, mut news: ChangeNotifier) {
+async fn run(tail: Weak<Tail>, mut changes: WholeChanges, mut news: ChangeNotifier) {
     while let Some(reader) = tail.upgrade()
-        && let Some(from) = reader.next()
+        && reader.continues()
     {
-        let page = reader
-            .kv
-            .changes(&from, &ChangeFilter::default(), page_size())
-            .await;
-        let (pause, more) = match page {
-            Ok(page) => {
-                let more = page.more;
-                (reader.pass_on(page), more)
+        let (pause, more) = match changes.next(&reader.kv, page_size()).await {
+            Ok(whole) => {
+                let more = whole.page.more;
+                (reader.pass_on(whole), more)
             }
             Err(ChangesError::Kv(_)) => (RETRY_PAUSE, true),
             Err(ChangesError::TooOld) => {
@@ -197,6 +213,7 @@ pub struct Follower {
     /// `None` if the follower sleeps, or is behind and reads the feed itself.
     pages: Option<Pages>,
     sleep: Option<Sleep>,
+    marks: Marks,
 }
 
 impl GatewayStore {
@@ -207,6 +224,7 @@ impl GatewayStore {
             after,
             pages: None,
             sleep: None,
+            marks: Marks::default(),
         }
     }
 
@@ -224,6 +242,28 @@ impl Follower {
         &self.after
     }
 
+    /// From now on, `next` also returns, without changes, when the follower has become whole.
+    pub(crate) async fn enable_marks(&mut self) {
+        if let Some(bucket) = self.filter.bucket {
+            self.marks.enable(self.tail.settler.clone(), bucket).await;
+        }
+    }
+
+    /// Otherwise marks come only while its keys are quiet.
+    pub(crate) fn keeps_marks_under_load(&self) -> bool {
+        self.tail.kv.records_transactions()
+    }
+
+    /// Whether the changes that were returned consist of whole transactions.
+    pub(crate) fn is_whole(&mut self) -> bool {
+        self.marks.report(&self.after)
+    }
+
+    /// The follower is not whole until it has received everything that is committed by now.
+    pub(crate) fn doubt(&mut self) {
+        self.marks.doubt();
+    }
+
     /// Moves the token past the unwanted changes that were made while the follower slept.
     pub(crate) fn skip_unwanted(&mut self) {
         let Some(sleep) = &self.sleep else { return };
@@ -235,7 +275,7 @@ impl Follower {
 
     /// Takes the tail's next page. Otherwise the follower falls asleep, or leaves the tail if it has
     /// missed a page.
-    fn next_page(&mut self) -> Option<Arc<ChangesPage>> {
+    fn next_page(&mut self) -> Option<Arc<WholePage>> {
         // Under this lock, no page is broadcast before the follower is among the sleepers.
         let mut state = self.tail.state.lock();
         match self.pages.as_mut()?.try_recv() {
@@ -257,37 +297,66 @@ impl Follower {
 
     /// Returns the changes after this token again.
     pub(crate) fn rewind(&mut self, after: FeedToken) {
-        (self.after, self.pages) = (after, None);
+        (self.after, self.pages, self.sleep) = (after, None, None);
+        self.doubt();
     }
 
     /// Reads the changes that are available now. There may be more.
     pub async fn read(&mut self) -> Result<Vec<Followed>, ChangesError> {
         self.skip_unwanted();
         self.sleep = None;
-        let page = self.tail.kv.changes(&self.after, &self.filter, page_size());
+        // Subscribe first, because a busy tail would have moved on by the end of every read.
+        let tail = self.tail.subscribe();
+        // Each change gets a copy of the token.
+        let limit = page_size() / (1 + self.after.held_entries() / 16);
+        let page = self.tail.kv.changes(&self.after, &self.filter, limit);
         let page = page.await?;
-        self.pages = match page.more {
-            true => None,
-            false => self.tail.join(&page.next),
+        self.pages = match tail {
+            Some((at, pages)) if page.next.reaches(&at) => Some(pages),
+            _ if page.more => None,
+            _ => self.tail.join(&page.next),
         };
-        Ok(self.take(&page))
+        let mut followed = self.take(&page, false);
+        // These changes may be old, and a watcher is not entitled to values that were replaced long ago.
+        followed
+            .iter_mut()
+            .for_each(|followed| followed.change.content = None);
+        Ok(followed)
+    }
+
+    /// Takes several of the tail's pages at once, so that a slow follower keeps up.
+    fn take_pages(&mut self) -> Vec<Followed> {
+        let mut followed = Vec::new();
+        while followed.len() < page_size()
+            && let Some(whole) = self.next_page()
+        {
+            followed.extend(self.take(&whole.page, whole.is_whole));
+        }
+        followed
     }
 
     /// Waits for changes. Returns `None` at shutdown. Cancellation safe.
     pub async fn next(&mut self) -> Result<Option<Vec<Followed>>, ChangesError> {
         self.skip_unwanted();
         while !self.tail.has_ended() {
+            if self.marks.is_due(&self.after) {
+                return Ok(Some(Vec::new()));
+            }
             if let Some(sleep) = &mut self.sleep {
-                if let Ok((at, pages)) = (&mut sleep.wakeup).await {
-                    (self.after, self.pages) = (self.after.later(&at), Some(pages));
+                match race(&mut sleep.wakeup, self.marks.progress()).await {
+                    Either::Left(Ok((at, pages))) => {
+                        (self.after, self.pages) = (self.after.later(&at), Some(pages))
+                    }
+                    Either::Left(Err(_)) => {}
+                    Either::Right(()) => {
+                        self.skip_unwanted();
+                        continue;
+                    }
                 }
                 self.sleep = None;
             }
             let (followed, pause) = match self.pages {
-                Some(_) => match self.next_page() {
-                    Some(page) => (self.take(&page), Duration::ZERO),
-                    None => continue,
-                },
+                Some(_) => (self.take_pages(), Duration::ZERO),
                 None => match self.read().await {
                     Ok(followed) if self.pages.is_none() => (followed, CATCH_UP_PAUSE),
                     Ok(followed) => (followed, Duration::ZERO),
@@ -305,13 +374,13 @@ impl Follower {
         Ok(None)
     }
 
-    fn take(&mut self, page: &ChangesPage) -> Vec<Followed> {
+    fn take(&mut self, page: &ChangesPage, is_whole: bool) -> Vec<Followed> {
         let mut followed = Vec::new();
         for change in &page.changes {
             let is_wanted = self.filter.bucket.is_none_or(|id| id == change.bucket)
                 && change.key.starts_with(&self.filter.prefix);
             if is_wanted && self.after.is_before(change) {
-                self.after.pass(change);
+                self.after = page.token_after(&self.after, change);
                 followed.push(Followed {
                     change: change.clone(),
                     token: self.after.clone(),
@@ -319,6 +388,9 @@ impl Follower {
             }
         }
         self.after = self.after.later(&page.next);
+        if !is_whole && !followed.is_empty() {
+            self.doubt();
+        }
         followed
     }
 }

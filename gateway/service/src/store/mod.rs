@@ -15,6 +15,7 @@ mod hashed_body;
 mod intake;
 pub mod lifecycle;
 mod lookup;
+mod marks;
 mod md5;
 mod md5_stream;
 mod part_index;

@@ -222,6 +222,7 @@ impl Model {
                 Some(Body::Commit(wire::Commit {
                     txn: name,
                     receipt: None,
+                    prepared: None,
                 })),
                 0,
             ),
@@ -235,6 +236,7 @@ impl Model {
                 Some(Body::Finish(wire::Finish {
                     txn: name,
                     committed: *committed,
+                    prepared: None,
                 })),
                 0,
             ),
@@ -370,6 +372,7 @@ impl Model {
         let finish = wire::Finish {
             txn: Some(txn_name(txn.id)),
             committed,
+            prepared: None,
         };
         self.groups[group].done(Body::Finish(finish));
     }
