@@ -5,6 +5,7 @@
 Requires boto3, and minio, mc and openssl in PATH. `sweep_pauses_before_the_disks_fill` runs only if it is named, and needs root.
 """
 
+import hashlib
 import json
 import os
 import shutil
@@ -104,6 +105,8 @@ def unmoved_keys_are_never_reported_as_absent(lab: Lab) -> None:
     assert [status(lab.new.list_objects_v2), status(lab.new.delete_object, "unmoved"), status(lab.new.delete_bucket)] == [503] * 3
     for path in ["box", "box/unmoved"]:
         assert requests.get(f"http://{lab.server.http}/kv/v1/{path}", auth=(KEY, SECRET), timeout=30).status_code == 503
+    claim = move_pass(1000, moved=[hashlib.sha256(b"box/unmoved").hexdigest()[:32]])
+    assert requests.delete(f"http://{lab.server.http}/kv/v1/box/unmoved", headers=claim, auth=(KEY, SECRET), timeout=30).status_code == 503
     values = requests.post(f"http://{lab.server.http}/kv/v1/_get", json={"keys": ["demo/other", "box/unmoved"]}, auth=(KEY, SECRET), timeout=30)
     assert "being moved" in values.text, values.text
     backup = lab.server.run("backup", "--allow-unencrypted", str(lab.home / "backup"))
@@ -202,6 +205,16 @@ def finished_move_leaves_no_records_of_keys(lab: Lab) -> None:
         assert names(lab.old) == remaining
         lab.front.delete_object(Bucket="box", Key=keys.pop())
         assert names(lab.front) == sorted(keys)
+
+
+@test
+def later_deletion_can_exclude_more_keys(lab: Lab) -> None:
+    fill(lab, *(f"{folder}/{number}" for folder in ["drop", "keep"] for number in range(40)))
+    lab.start_move()
+    lab.finished()
+    lab.start_move(*DELETING, "--exclude=box/keep/")
+    lab.finished()
+    assert names(lab.old) == sorted(f"keep/{number}" for number in range(40))
 
 
 @test

@@ -134,6 +134,8 @@ impl Gate {
         let (tls, tls_version) = Transport::of(&parts.extensions, self.tls);
         let mut headers = parts.headers.clone();
         absent_headers::apply_query(&mut headers, &query);
+        // Only the S3 port checks whether the pass of a move has expired.
+        headers.remove(minikv_model::object::moving::HEADER);
         let facts = RequestFacts {
             headers,
             query,

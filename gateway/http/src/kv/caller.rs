@@ -100,7 +100,9 @@ pub(crate) async fn admit(
         )
         .retry_after(seconds)
     })?;
-    let headers = effective_headers(&parts.headers, &query);
+    let mut headers = effective_headers(&parts.headers, &query);
+    // Only the S3 port checks whether the pass of a move has expired.
+    headers.remove(minikv_model::object::moving::HEADER);
     let claims = Claims {
         payload: proven.payload,
         ..claims(&headers)?

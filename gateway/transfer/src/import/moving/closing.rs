@@ -73,13 +73,14 @@ impl<'a> Mover<'a> {
         // An earlier attempt may have recorded keys that are excluded now.
         self.ledger.forget_keys(bucket.name).await?;
         let (mut keys, mut found) = (self.source_listing(bucket.name).keys(), KeySums::default());
+        // The sums include excluded keys if they were not excluded then.
+        let mut with_excluded = KeySums::default();
         while let mut page = keys.next_page().await.map_err(at_source)?
             && !page.is_empty()
         {
-            page.retain(|key| {
-                bucket.sums.borrow().has_set_of(&key.name)
-                    && !self.args.excludes(bucket.name, &key.name)
-            });
+            page.retain(|key| bucket.sums.borrow().has_set_of(&key.name));
+            page.iter().for_each(|key| with_excluded.add(key));
+            page.retain(|key| !self.args.excludes(bucket.name, &key.name));
             page.iter().for_each(|key| found.add(key));
             let records = page.iter().map(async |key| {
                 let verified = Verified::of(&key.versions);
@@ -91,6 +92,7 @@ impl<'a> Mover<'a> {
         }
         self.confirm_source(bucket).await?;
         let sums = bucket.sums.borrow().clone().unconfirmed(&found);
+        let sums = sums.unconfirmed(&with_excluded);
         self.save(bucket, Stage::Moved, sums, None).await
     }
 }

@@ -89,7 +89,9 @@ impl<'a> Mover<'a> {
         }
         self.check_redundancy().await?;
         self.confirm_source(bucket).await?;
+        let mut refusals = 0;
         let mut keep = |key: &str, why: &str| {
+            refusals += 1;
             kept.insert(
                 key.to_owned(),
                 format!("moved, but MinIO does not delete it: {why}"),
@@ -145,7 +147,7 @@ impl<'a> Mover<'a> {
                 keep(error.text_of("Key"), error.text_of("Message"));
             }
         }
-        if kept.len() < keys.len() {
+        if refusals < keys.iter().map(|key| key.versions.len()).sum::<usize>() {
             bucket.has_shrunk.set(true);
             self.room.wait_again();
         }

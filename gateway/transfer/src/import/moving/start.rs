@@ -111,8 +111,17 @@ impl<'a> Mover<'a> {
         }
 
         self.ledger.take_over().await?;
+        // An earlier command may have finished a bucket, and deleted its keys' records, since they were read.
+        for (name, record) in self.ledger.buckets().await? {
+            if let Some(bucket) = self.buckets.get(name.as_str()) {
+                bucket.stage.set(Some(record.stage));
+                bucket.deployment.replace(record.deployment);
+                bucket.sums.replace(record.sums);
+            }
+        }
         self.report(false).await?;
         let begin = |bucket| self.set_stage(bucket, Stage::Started, Some(MovePhase::Moving));
+        let new = new.into_iter().filter(|it| it.stage.get().is_none());
         let new = stream::iter(new).map(Ok);
         new.try_for_each_concurrent(AT_ONCE, begin).await?;
         for path in self.ledger.all(HIDDEN_RECORDS).await?.into_values() {
