@@ -362,7 +362,7 @@ impl VersionCopier<'_> {
         source: &HeaderMap,
     ) -> Result<Attributes, Failure> {
         let (call, mut head) = (|method| self.read(method, imported), Cow::Borrowed(source));
-        // Nobody changes tags during a move, so the listing and the headers together prove that there are none.
+        // No client changes tags during a move, so the listing and the headers together prove that there are none.
         let details = imported.version.details.as_ref();
         if self.is_of_move && details.is_some_and(|details| details.lacks_tags()) {
             head.to_mut().entry(TAG_COUNT).or_insert(0.into());
