@@ -8,6 +8,7 @@ Elsewhere: the layout of the settings and counters (`network`, `disk`).
 import mmap
 import os
 import subprocess
+import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -21,7 +22,9 @@ class Emulator:
         self.program, self.cleanup = home / f"{name}-emulator", cleanup
         if not self.program.exists():
             execute("cc", "-O1", "-o", self.program, Path(__file__).with_name(f"{name}.c"))
-        self.control_file = os.memfd_create(name)
+        # Some builds of Python lack os.memfd_create.
+        self.control_file, path = tempfile.mkstemp(dir="/dev/shm")
+        os.unlink(path)
         cleanup.callback(os.close, self.control_file)
         os.ftruncate(self.control_file, mmap.PAGESIZE)
         # The settings and counters, which the emulator maps too.
