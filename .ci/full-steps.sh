@@ -169,6 +169,9 @@ step_accidents_costs() { accident_tests --full --jobs 1 cost_of_scans: cost_of_l
 step distance foreground 5 release
 step_distance() { with_clients python -m faults.distance.run "$minikv"; }
 
+step kv-clients-seeds foreground 10 release
+step_kv_clients_seeds() { with_clients python -m interfaces.kv_clients.run "$minikv" examples: --first 100 --seeds 6 --rounds 4 --jobs 2; }
+
 step operation-costs foreground 2 simulator
 step_operation_costs() { with_clients bench/run.sh operations "$release/minikv"; }
 

@@ -139,6 +139,13 @@ step_applications() {
   with_clients python compat-tests/other_stores/migration/minio_admin_api.py "$minikv"
 }
 
+# The Python and TypeScript clients, and their examples under kills, freezes and partitions.
+step kv-clients foreground 2 release
+step_kv_clients() {
+  with_clients compat-tests/interfaces/kv_clients/lint.sh "$cache/mypy/kv-clients"
+  with_clients python -m interfaces.kv_clients.run "$minikv"
+}
+
 # Imports and replication, compared with their sources.
 step copies foreground 2 release
 step_copies() { with_clients python -m other_stores.model.run "$minikv"; }

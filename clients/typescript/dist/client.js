@@ -1,0 +1,190 @@
+// The calls of minikv's key-value API; see docs/guides/kv.md. Keys and prefixes start with `BUCKET/`, and durations are seconds.
+//
+// Elsewhere: failover and retries (transport.ts), renewing a lock (lock.ts).
+// compat-tests/interfaces/kv_clients/lint.sh generates dist/ from src/.
+import { hostname } from "node:os";
+import { Lock, USABLE_SHARE } from "./lock.js";
+import { countdown, except, pause, Transport, Unavailable } from "./transport.js";
+export { ConditionFailed, KvError, OutcomeUnknown, Unavailable } from "./transport.js";
+const duration = (seconds) => (seconds === undefined ? "never" : `${Math.round(seconds * 1000)}ms`);
+const valueIn = ({ value, value64 }) => (value64 ? Buffer.from(value64, "base64") : value === undefined ? value : Buffer.from(value));
+function split(key) {
+    const [bucket = "", ...name] = key.split("/");
+    return [encodeURIComponent(bucket), encodeURIComponent(name.join("/")).replaceAll(".", "%2E")];
+}
+function keyPath(key) {
+    if (split(key).includes(""))
+        throw new TypeError(`invalid key "${key}": expected BUCKET/KEY`);
+    return split(key).join("/");
+}
+const rangePath = (prefix, query) => `${split(prefix).join("?prefix=")}&${query}`;
+/** The server rejects `expect: undefined`, so that a missing revision cannot make a write unconditional. */
+function condition(options) {
+    if (!("expect" in options))
+        return {};
+    return options.expect === false ? { "If-None-Match": "*" } : { "If-Match": options.expect === true ? "*" : `"${encodeURIComponent(options.expect)}"` };
+}
+/** A call tries the next endpoint after `timeout` (5) of silence, and gives up after `retryFor` (60). */
+export class Client {
+    #transport;
+    constructor(endpoints = [], options = {}) {
+        this.#transport = new Transport(endpoints, options);
+    }
+    /** Also makes running calls and watches fail. */
+    close() {
+        this.#transport.close();
+    }
+    async get(key) {
+        const found = await this.#transport.request({ method: "GET", path: keyPath(key) }).catch(except("NoSuchKey"));
+        return found && { key, value: found.body, revision: found.revision };
+    }
+    /** Returns the new revision. */
+    async put(key, value, options = {}) {
+        const path = `${keyPath(key)}?ttl=${duration(options.ttl)}`;
+        return (await this.#transport.write({ method: "PUT", path, body: value, headers: condition(options) })).revision;
+    }
+    async delete(key, options = {}) {
+        await this.#transport.write({ method: "DELETE", path: keyPath(key), headers: condition(options) });
+    }
+    /** The key then lives for at least `ttl` from the start of this call. */
+    async renew(key, ttl, options = {}) {
+        await this.#transport.write({ method: "PATCH", path: `${keyPath(key)}?ttl=${duration(ttl)}`, headers: condition(options) });
+    }
+    /** Replaces the value atomically. Calls `change` again if another client writes first. */
+    async update(key, change, { ttl } = {}) {
+        for (let conflicts = 0;; await pause(conflicts++)) {
+            const old = await this.get(key);
+            const value = Buffer.from(await change(old?.value));
+            const revision = await this.put(key, value, { ttl, expect: old?.revision ?? false }).catch(except("ConditionFailed"));
+            if (revision)
+                return { key, value, revision };
+        }
+    }
+    /** Applies all writes or none, and returns the revisions of the puts. */
+    async transact({ expect = {}, put = {}, delete: deletes = [], ttl = {} }) {
+        const checks = Object.entries(expect).map(([key, state]) => ({ key, [typeof state === "boolean" ? "present" : "revision"]: state }));
+        const writes = [
+            ...Object.entries(put).map(([key, value]) => ({ put: key, value64: Buffer.from(value).toString("base64"), ttl: duration(ttl[key]) })),
+            ...deletes.map((key) => ({ delete: key })),
+            ...Object.keys(ttl).filter((key) => !(key in put)).map((key) => ({ renew: key, ttl: duration(ttl[key]) })),
+        ];
+        const { body } = await this.#transport.write({ method: "POST", path: "_txn", body: JSON.stringify({ if: checks, do: writes }) });
+        const { results } = JSON.parse(String(body));
+        return Object.fromEntries(Object.keys(put).map((key, number) => [key, results[number].revision]));
+    }
+    /** Fetches a value that the server has omitted. Returns undefined if it has been replaced. */
+    async #item(fields) {
+        const value = valueIn(fields);
+        const item = value ? { key: fields.key, value, revision: fields.revision } : await this.get(fields.key);
+        return item?.revision === fields.revision ? item : undefined;
+    }
+    async #page(method, path, body = "") {
+        for (;;) {
+            const page = JSON.parse(String((await this.#transport.request({ method, path, body })).body));
+            const items = await Array.fromAsync(page.items.filter((fields) => "revision" in fields), (fields) => this.#item(fields));
+            if (items.every((item) => item !== undefined))
+                return [items, page];
+        }
+    }
+    /** Those of up to 1,000 keys that exist. Never shows part of a transaction. */
+    async getMany(...keys) {
+        const [items] = await this.#page("POST", "_get", JSON.stringify({ keys }));
+        return new Map(items.map((item) => [item.key, item]));
+    }
+    /** The keys in order. A transaction can fall between two pages; `view` prevents that. */
+    async *range(prefix) {
+        for (let position = "";;) {
+            const [items, { next }] = await this.#page("GET", rangePath(prefix, `values=1&limit=1000${position}`));
+            yield* items;
+            if (!next)
+                return;
+            position = `&next=${encodeURIComponent(next)}`;
+        }
+    }
+    async #token(prefix) {
+        return JSON.parse(String((await this.#transport.request({ method: "GET", path: rangePath(prefix, "limit=1") })).body)).watch;
+    }
+    async *#lines(prefix, token) {
+        for (;;) {
+            for await (const line of this.#transport.stream(rangePath(prefix, `values=1&watch=${encodeURIComponent(token)}`))) {
+                token = line.token;
+                yield line;
+            }
+        }
+    }
+    /** Every change after this call resolves, or after an event's token, at least once and in order per key. */
+    async watch(prefix, after) {
+        const lines = this.#lines(prefix, after ?? (await this.#token(prefix)));
+        return (async function* () {
+            for await (const line of lines) {
+                if (line.type !== "token")
+                    yield { type: line.type, key: line.key, revision: line.revision, value: valueIn(line), token: line.token };
+            }
+        })();
+    }
+    /** All keys with the prefix, now and after changes. Never shows part of a transaction. */
+    async *view(prefix) {
+        for (;;) {
+            const lines = this.#lines(prefix, await this.#token(prefix));
+            const items = new Map(await Array.fromAsync(this.range(prefix), (item) => [item.key, item]));
+            const pending = new Map();
+            let [isNew, untilFirstMark] = [true, countdown(this.#transport.retryFor)];
+            try {
+                for await (const line of lines) {
+                    if (line.whole)
+                        untilFirstMark = () => Infinity;
+                    if (!untilFirstMark())
+                        throw new Unavailable("NotDone", "the server does not mark whole transactions (fix: check minikv status)");
+                    if (line.type !== "token")
+                        pending.set(line.key, line);
+                    isNew ||= line.type !== "token";
+                    if (!line.whole || !isNew)
+                        continue;
+                    for (const [key, event] of pending) {
+                        const item = event.type === "put" ? await this.#item(event) : undefined;
+                        if (item)
+                            items.set(key, item);
+                        else if (event.type !== "put")
+                            items.delete(key);
+                        else
+                            continue; // the event that replaces it will follow
+                        pending.delete(key);
+                    }
+                    isNew = false;
+                    if (!pending.size)
+                        yield new Map(items);
+                }
+            }
+            catch (error) {
+                except("TokenTooOld")(error);
+            }
+        }
+    }
+    /** Returns undefined if another client holds the lock. */
+    async tryLock(key, { ttl = 10, value = `${hostname()}:${process.pid}` } = {}) {
+        if (!(ttl >= 1))
+            throw new RangeError("the TTL of a lock must be at least 1 second");
+        try {
+            let remaining = countdown(ttl * USABLE_SHARE);
+            const token = await this.put(key, value, { ttl, expect: false });
+            while (remaining() < ttl / 2) { // a late response may repeat an old result, so only a renewal shows that the key is ours
+                remaining = countdown(ttl * USABLE_SHARE);
+                await this.renew(key, ttl, { expect: token });
+            }
+            return new Lock(this.#transport, key, keyPath(key), token, ttl, remaining);
+        }
+        catch (error) {
+            return except("ConditionFailed")(error);
+        }
+    }
+    /** Waits for the lock. Waiters are not served in order. */
+    async lock(key, options = {}) {
+        for (let waits = 0;;) {
+            const lock = await this.tryLock(key, options);
+            if (lock)
+                return lock;
+            while (await this.get(key))
+                await pause(waits++);
+        }
+    }
+}
