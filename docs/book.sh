@@ -21,7 +21,7 @@ work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
 mkdir "$work/src"
 cd "$root"
-cp -rL --parents ./*.md docs docker proto/minikv packaging/helm/minikv/values.yaml "$work/src"
+cp -rL --parents ./*.md docs clients/*/examples docker proto/minikv packaging/helm/minikv/values.yaml "$work/src"
 grep -oP '\]\(\.\./\.\./\K[^)]+\.rs' docs/internals/reliability.md | sort -u | xargs cp --parents -t "$work/src"
 cp docs/book.toml docs/book.css "$work"
 # The sidebar is the index without its descriptions. The index is also a page, after the introduction.

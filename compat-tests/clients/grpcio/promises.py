@@ -13,7 +13,7 @@ from minikv.kv_pb2_grpc import KeyValueStub
 from clients import recording
 
 BUCKET = "kv"
-MANUAL = pathlib.Path(__file__).parents[3] / "docs/guides/kv.md"
+MANUAL = pathlib.Path(__file__).parents[3] / "docs/reference/kv-api.md"
 WORK = pathlib.Path(os.environ["WORK"])
 scheme, address = os.environ["HTTP_ENDPOINT"].split("://")
 pair = f"{os.environ['AWS_ACCESS_KEY_ID']}:{os.environ['AWS_SECRET_ACCESS_KEY']}"

@@ -24,6 +24,7 @@ from typing import Literal
 from unittest import SkipTest
 
 from harness import until
+from interfaces.manual.key_value import key_value_guide, key_value_reference
 from interfaces.manual.shell import DOCS, RAN, TIMEOUT, Machine, block, blocks, machines
 
 README = "../README.md"
@@ -32,7 +33,6 @@ PAGES_RUN_ELSEWHERE = {
     "guides/cli-guide.md": "gateway/tests/everyday_commands.rs",
     "operations/key-management.md": "compat-tests/integrations/kms/run.py",
     "guides/invoices.md": "gateway/tests/metering.rs",
-    "guides/kv.md": "gateway/tests/kv/manual.rs",
     "operations/snapshots.md": "gateway/tests/bucket_snapshots.rs",
     "guides/websites.md": "gateway/tests/website.rs",
 }
@@ -379,6 +379,8 @@ SCENARIOS: list[Callable[..., None]] = [
     first_steps_and_troubleshooting,
     access_control,
     hosting,
+    key_value_guide,
+    key_value_reference,
     declared_state_and_rewind,
     temporary_server,
     openid_connect,
