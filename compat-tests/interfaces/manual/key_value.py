@@ -43,6 +43,7 @@ def key_value_guide(node: Machine, *_: Machine) -> None:
     node.run('python -m venv venv && . venv/bin/activate && eval "$(minikv env)"')
     node.follow(GUIDE, "pip install")
     check_page(node, GUIDE, set(COMMANDS))
+    check_page(node, "../README.md", {"python"})
 
 
 def key_value_reference(node: Machine, *_: Machine) -> None:

@@ -153,8 +153,11 @@ impl<'a> AtomicRead<'a> {
                 self.router.cluster_cache.may_write(ClusterVersion::V20);
             }
             // If a view lacks one of its parts, it was committed after this read began.
-            let is_included = views.include(&record.prepared, &self.known);
-            let is_included = minikv_base::planted!("late-commit-is-shown", true, is_included);
+            let is_included = minikv_base::planted!(
+                "late-commit-is-shown",
+                true,
+                views.include(&record.prepared, &self.known)
+            );
             Ok(Some(record.state == TxnState::Committed && is_included))
         })
     }

@@ -165,12 +165,15 @@ where
     Err(KvError::Unavailable(busy).into())
 }
 
-/// All keys, and whether each is written.
+/// All keys, and whether each is written or renewed.
 fn keys_of(parts: &GroupParts) -> BTreeMap<(u64, Bytes), bool> {
     let mut keys = BTreeMap::new();
     for GroupPart { part, .. } in parts.values() {
         for (at, target) in targets(part).enumerate() {
             keys.insert((target.bucket, target.key.clone()), at >= part.checks.len());
+        }
+        for target in part.renewals.iter().filter_map(|it| it.target.as_ref()) {
+            keys.insert((target.bucket, target.key.clone()), true);
         }
     }
     keys
