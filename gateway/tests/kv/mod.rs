@@ -7,7 +7,6 @@ mod access;
 mod batch_costs;
 mod default_bucket;
 mod keys;
-mod manual;
 mod metadata;
 mod ranges;
 mod renewals;

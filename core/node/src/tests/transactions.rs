@@ -69,7 +69,7 @@ impl Load {
             1_000_000 * self.clients.len() as u64,
         );
         self.clients.push(AbortOnDrop(task::spawn(async move {
-            for number in first.. {
+            for number in first..u64::MAX {
                 let (checks, writes) = make(number);
                 kv.transact(checks, writes).await.unwrap();
                 committed.fetch_add(1, Ordering::Relaxed);
