@@ -471,6 +471,13 @@ impl Simulation {
             self.watchers.prepare().await?;
         }
         let snapshots = self.prepare_snapshots().await?;
+        // A transaction is atomic for readers only if its node has learned of the version.
+        self.until("all nodes know the cluster version", || {
+            let running = (1..=self.nodes.count()).filter_map(|node| self.nodes.running(node));
+            let versions = running.map(|node| node.kv().records_transactions());
+            BTreeSet::from_iter(versions).len() == 1
+        })
+        .await?;
         let dated = self.open_dated_uploads().await?;
         let dated_versions = self.write_dated_versions().await?;
         let terms = self.agreement.terms();

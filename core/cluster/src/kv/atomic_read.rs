@@ -44,6 +44,8 @@ pub(super) struct Views {
     is_torn: bool,
     /// The transactions of the intents that were read, and a group that has each.
     intents: BTreeMap<TxnId, (GroupId, TxnRef)>,
+    /// The transactions that a view has already chosen to show or to hide.
+    chosen: Vec<(TxnId, bool)>,
 }
 
 impl Views {
@@ -71,6 +73,12 @@ impl Views {
                 .entry(txn.id)
                 .or_insert_with(|| (group, txn.clone()));
         }
+    }
+
+    /// For a listing without the key index, which decides on an intent before the other views are taken.
+    pub(super) fn add_chosen(&mut self, group: GroupId, txn: TxnRef, is_shown: bool) {
+        self.chosen.push((txn.id, is_shown));
+        self.intents.entry(txn.id).or_insert((group, txn));
     }
 
     /// Whether the views include these prepare entries. They do include those that were `known`
@@ -131,7 +139,9 @@ impl<'a> AtomicRead<'a> {
                 shown.insert(*id, is_shown.transpose()?);
             }
         }
-        Some(Shown(shown))
+        let holds =
+            |(id, was_shown): &(TxnId, bool)| matches!(shown[id], Ok(it) if it == *was_shown);
+        views.chosen.iter().all(holds).then_some(Shown(shown))
     }
 
     /// `None` if the transaction has ended meanwhile, and left no record of its outcome.

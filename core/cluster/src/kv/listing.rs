@@ -12,6 +12,7 @@ use minikv_base::types::{
     UploadsRequest, Version,
 };
 use minikv_proto::listing::TxnStamp;
+use minikv_state::intent::{TxnRef, TxnState};
 use minikv_state::list_merge::{Merge, MergeStep, PageLimits, covers_all};
 use minikv_state::list_page::{GroupListing, point_after};
 use minikv_state::list_uploads;
@@ -48,6 +49,8 @@ struct GroupPage {
     page: ListPage,
     stamp: Option<TxnStamp>,
     intents: Vec<(Bytes, Candidates)>,
+    /// The transactions that were looked up for this page, and whether it shows them.
+    chosen: Vec<(TxnRef, bool)>,
 }
 
 impl Kv {
@@ -218,6 +221,7 @@ impl Kv {
                         page,
                         stamp,
                         intents,
+                        chosen,
                     }) = page
                     else {
                         return Ok(None);
@@ -225,6 +229,9 @@ impl Kv {
                     if let (Some(attempt), Some(stamp)) = (&mut atomic, stamp) {
                         let group = groups[at].id;
                         attempt.views.add(group, &stamp)?;
+                        for (txn, is_shown) in chosen {
+                            attempt.views.add_chosen(group, txn, is_shown);
+                        }
                         attempt.intents.extend(
                             intents
                                 .into_iter()
@@ -248,6 +255,7 @@ impl Kv {
         if needs_fence(bucket, group) {
             self.fence_older_writes(bucket, group).await?;
         }
+        let mut chosen = Vec::new();
         loop {
             let mut page = group.list(&listing).await?;
             if page.other_shards {
@@ -263,11 +271,16 @@ impl Kv {
                         page,
                         stamp,
                         intents,
+                        chosen,
                     }));
                 }
                 Lookup::Undecided(txns) => {
                     let decisions = &mut listing.decisions;
-                    resolver::learn_decisions(self.router(), group, &txns, decisions).await?
+                    resolver::learn_decisions(self.router(), group, &txns, decisions).await?;
+                    chosen.extend(txns.into_iter().filter_map(|txn| {
+                        let is_shown = *decisions.get(&txn.id)? == TxnState::Committed;
+                        Some((txn, is_shown))
+                    }));
                 }
             }
         }
