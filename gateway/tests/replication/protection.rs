@@ -128,6 +128,8 @@ fn unencrypted_replica_is_counted_although_its_write_got_no_response() {
         }
     });
     let pair = through(there, &relay);
+    // The rule's first scan would count the object too.
+    pair.settled();
     put_with(&pair.here, "/photos/secret", &[(SSE, "AES256")]);
     assert_eq!(pair.skipped(), ["1 unencrypted"]);
 }

@@ -352,7 +352,7 @@ fn node_without_groups_waits_for_each_silent_peer_only_once() {
 #[ignore = "slow"]
 fn version_is_not_raised_while_an_older_gateway_serves() {
     Sim::new(35).run(async {
-        let old = ClusterVersion::NEWEST;
+        let old = ClusterVersion::OLDEST;
         let world = World::start(35, 3).await;
         for node in 1..=3 {
             world.restart_as(node, ClusterVersion(old.0 + 1)).await;
