@@ -510,7 +510,9 @@ async fn parts_deleted_after_the_version_lookup_cause_a_retry_not_a_404() {
     world.node.sweep_now().await.unwrap();
     let parts = version::parts_of(&access.bucket, &found).await;
     assert!(matches!(parts, Err(OpError::Replaced)), "{parts:?}");
-    // The batch looked up the old version, so it must look the key up again.
+    // The batch looked up the old version, so its caller must look all keys up again.
+    assert!(matches!(prepared.get().await, Err(OpError::Replaced)));
+    let prepared = batch.prepare_gets(&requests, None).await.remove(0);
     assert_eq!(prepared.get().await.unwrap().head.size, 20);
     world.node.shutdown(Duration::from_secs(5)).await;
 }
