@@ -14,7 +14,7 @@ from types import EllipsisType
 from typing import Any, Literal, NamedTuple
 from urllib.parse import quote, urlencode
 
-from .lock import USABLE_SHARE, Lock
+from .lock import MAX_TTL, USABLE_SHARE, Lock
 from .transport import ConditionFailed, Deadline, Error, Transport, Unavailable, pause
 
 type Value = bytes | str
@@ -56,6 +56,8 @@ def key_path(key: str) -> str:
 
 def range_path(prefix: str, **parameters: object) -> str:
     bucket, _, name = prefix.partition("/")
+    if not bucket:
+        raise ValueError(f"invalid prefix {prefix!r}: expected BUCKET/PREFIX")
     return f"{quote(bucket)}?{urlencode({'prefix': name, **parameters}, quote_via=quote)}"
 
 
@@ -68,8 +70,7 @@ class Client:
 
     def __init__(self, *endpoints: str, access_key: str = "", secret_key: str = "", ca: str = "", timeout: float = 5, retry_for: float = 60) -> None:
         credentials = f"{access_key or os.environ['AWS_ACCESS_KEY_ID']}:{secret_key or os.environ['AWS_SECRET_ACCESS_KEY']}"
-        endpoints = endpoints or (os.environ["MINIKV_HTTP_ENDPOINT"],)
-        self._transport = Transport(endpoints, credentials, ca or os.getenv("AWS_CA_BUNDLE") or None, timeout, retry_for)
+        self._transport = Transport(endpoints or [os.environ["MINIKV_HTTP_ENDPOINT"]], credentials, ca or os.getenv("AWS_CA_BUNDLE") or None, timeout, retry_for)
 
     def close(self) -> None:
         self._transport.close()
@@ -118,10 +119,13 @@ class Client:
         return item if item and item.revision == fields["revision"] else None
 
     def _page(self, method: str, path: str, body: bytes = b"") -> tuple[dict[str, Item], Any]:
-        while True:
+        def read(_: int) -> tuple[dict[str, Item], Any]:
             page = json.loads(self._transport.request(method, path, body)[0])
-            if all(items := [self._item(fields) for fields in page["items"] if "revision" in fields]):
-                return {item.key: item for item in items if item}, page
+            if not all(items := [self._item(fields) for fields in page["items"] if "revision" in fields]):
+                raise Unavailable("NotDone", "large values change faster than they can be read together")
+            return {item.key: item for item in items if item}, page
+
+        return self._transport.retry(read)
 
     def get_many(self, *keys: str) -> dict[str, Item]:
         """Those of up to 1,000 keys that exist. Never shows part of a transaction."""
@@ -138,13 +142,18 @@ class Client:
     def _lines(self, prefix: str, after: str = "") -> Generator[Any]:
         """Takes its position at once, but connects only when the first line is read."""
 
+        def position(_: int) -> str:
+            if "watch" not in (page := json.loads(self._transport.request("GET", range_path(prefix, limit=1))[0])):
+                raise Unavailable("NotDone", "the server cannot start a watch (fix: check minikv status)")
+            return str(page["watch"])
+
         def resume(token: str) -> Generator[Any]:
             while True:
                 for line in self._transport.stream(range_path(prefix, watch=token, values=1)):
                     token = line["token"]
                     yield line
 
-        return resume(after or json.loads(self._transport.request("GET", range_path(prefix, limit=1))[0])["watch"])
+        return resume(after or self._transport.retry(position))
 
     def watch(self, prefix: str, after: str = "") -> Generator[Event]:
         """Every change after this call, or after an event's token, at least once and in order per key."""
@@ -179,15 +188,20 @@ class Client:
 
     def try_lock(self, key: str, *, ttl: float = 10, value: Value = "") -> Lock | None:
         """Returns None if another client holds the lock. `value` identifies the holder; the default is HOST:PID."""
-        if ttl < 1:
-            raise ValueError("the TTL of a lock must be at least 1 second")
+        if not 1 <= ttl <= MAX_TTL:
+            raise ValueError("the TTL of a lock must be between 1 second and 1 day")
+
+        def confirm(_: int) -> Deadline:  # a late response may repeat an old result, so only a prompt renewal shows that the key is ours
+            deadline = Deadline(ttl * USABLE_SHARE)
+            self.renew(key, ttl, expect=token)
+            if deadline.remaining() < ttl / 2:
+                raise Unavailable("NotDone", "the server responds too slowly for this lock (fix: use a longer TTL)")
+            return deadline
+
         with suppress(ConditionFailed):
             deadline = Deadline(ttl * USABLE_SHARE)
             token = self.put(key, value or f"{socket.gethostname()}:{os.getpid()}", ttl=ttl, expect=False)
-            while deadline.remaining() < ttl / 2:  # a late response may repeat an old result, so only a renewal shows that the key is ours
-                deadline = Deadline(ttl * USABLE_SHARE)
-                self.renew(key, ttl, expect=token)
-            return Lock(self._transport, key, key_path(key), token, ttl, deadline)
+            return Lock(self._transport, key, key_path(key), token, ttl, self._transport.retry(confirm) if deadline.remaining() < ttl / 2 else deadline)
         return None
 
     def lock(self, key: str, *, ttl: float = 10, value: Value = "") -> Lock:

@@ -13,6 +13,7 @@ from typing import Self
 from .transport import ConditionFailed, Deadline, Error, Transport, Unavailable
 
 USABLE_SHARE = 0.9  # of the TTL, because the server's clock may run faster than ours
+MAX_TTL = 86_400  # a longer one follows the server's wall clock, which can jump ahead
 
 
 class Lock:

@@ -17,8 +17,10 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnec
 from typing import Any
 from urllib.parse import urlsplit
 
-MAX_RETRY_SECONDS = 300  # half of the time for which the server remembers an idempotency key
+RECEIPT_SECONDS = 600  # how long the server remembers an idempotency key
+MAX_RETRY_SECONDS = RECEIPT_SECONDS // 2
 HEARTBEAT_SECONDS = 10  # the longest silence of a healthy watch
+TRANSIENT_CODES = "NotDone", "SlowDown", "OutcomeUnknown", "BadGateway"
 
 
 class Error(Exception):
@@ -64,16 +66,18 @@ def parse_error(body: bytes, status: int = 200) -> Error:
         code, message = fields["code"], fields["message"] + (f" (fix: {fields['fix']})" if "fix" in fields else "")
     except ValueError, KeyError, TypeError:  # from a proxy, or from the wrong port
         code, message = "BadGateway" if status >= 500 else "UnexpectedResponse", f"HTTP {status}: {body[:200]!r}"
-    is_transient = code in ("NotDone", "SlowDown", "OutcomeUnknown", "BadGateway")
-    return (Unavailable if is_transient else ConditionFailed if code == "ConditionFailed" else Error)(code, message)
+    if status in (502, 503, 504) and code not in TRANSIENT_CODES:  # a proxy's own JSON
+        code = "BadGateway"
+    return (Unavailable if code in TRANSIENT_CODES else ConditionFailed if code == "ConditionFailed" else Error)(code, message)
 
 
 class Transport:
     def __init__(self, endpoints: Sequence[str], credentials: str, ca: str | None, timeout: float, retry_for: float) -> None:
         self._endpoints, self._timeout, self.retry_for = [*map(urlsplit, endpoints)], timeout, retry_for
         for url in self._endpoints:
-            if url.path.strip("/") or not (url.scheme == "https" or (url.scheme == "http" and url.hostname in ("localhost", "127.0.0.1", "::1"))):
-                raise ValueError(f"invalid endpoint {url.geturl()!r}: expected https://HOST:PORT, or http://localhost:PORT")
+            is_local = url.scheme == "http" and url.hostname in ("localhost", "127.0.0.1", "::1")
+            if "@" in url.geturl() or url.path.strip("/") or not (is_local or url.scheme == "https"):
+                raise ValueError("an endpoint must be https://HOST:PORT or http://localhost:PORT, without credentials or a path")
         if retry_for > MAX_RETRY_SECONDS:
             raise ValueError(f"retry_for must be at most {MAX_RETRY_SECONDS} seconds")
         self._authorization = "Basic " + base64.b64encode(credentials.encode()).decode()
@@ -107,8 +111,9 @@ class Transport:
         if self._current == index:
             self._current = (index + 1) % len(self._endpoints)
 
-    def _retry[T](self, attempt: Callable[[int], T], seconds: float, is_write: bool = False) -> T:
-        deadline, may_be_applied, failures, untrusted = Deadline(seconds), False, 0, set[int]()
+    def retry[T](self, attempt: Callable[[int], T], once: bool = False, is_write: bool = False) -> T:
+        deadline, receipt = Deadline(0 if once else self.retry_for), Deadline(RECEIPT_SECONDS)
+        may_be_applied, failures, untrusted = False, 0, set[int]()
         while True:
             try:
                 return attempt(index := self._current)
@@ -127,8 +132,8 @@ class Transport:
                 pause(failures := failures + 1)
                 if deadline.remaining():
                     continue
-            # The server records only these two errors. Any other says nothing about an earlier attempt.
-            if is_write and may_be_applied and error.code not in ("ConditionFailed", "NoSuchKey"):
+            # The server records only these two errors. Any other, or one that comes too late, says nothing about an earlier attempt.
+            if is_write and may_be_applied and not (error.code in ("ConditionFailed", "NoSuchKey") and receipt.remaining()):
                 raise OutcomeUnknown("OutcomeUnknown", f"the write may have been applied; the last error was {error}") from error
             raise error
 
@@ -145,7 +150,7 @@ class Transport:
                 raise parse_error(content, response.status)
             return content, response.headers.get("ETag", "").strip('"')
 
-        return self._retry(attempt, 0 if once else self.retry_for, "Idempotency-Key" in headers)
+        return self.retry(attempt, once > 0, "Idempotency-Key" in headers)
 
     def write(self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] = {}) -> tuple[bytes, str]:
         return self.request(method, path, body, {**headers, "Idempotency-Key": str(uuid.uuid4())})
@@ -153,20 +158,19 @@ class Transport:
     def stream(self, path: str) -> Generator[Any]:
         """The lines of a watch, until its connection fails. The caller resumes it."""
 
-        def attempt(index: int) -> tuple[int, HTTPResponse]:
-            cleanup.close()
-            connection = cleanup.enter_context(closing(self._connection(index)))
-            response = cleanup.enter_context(self._send(connection, "GET", path, b"", {}, HEARTBEAT_SECONDS + self._timeout))
-            if response.status != 200:
-                raise parse_error(response.read(), response.status)
-            return index, response
-
-        with ExitStack() as cleanup:
-            index, response = self._retry(attempt, self.retry_for)
-            with suppress(OSError, HTTPException, Unavailable):
+        def read(index: int) -> Generator[Any]:
+            with closing(self._connection(index)) as connection, self._send(connection, "GET", path, b"", {}, HEARTBEAT_SECONDS + self._timeout) as response:
+                if response.status != 200:
+                    raise parse_error(response.read(), response.status)
                 while (text := response.readline()).endswith(b"\n"):
                     if (line := json.loads(text))["type"] == "error":
                         raise parse_error(text)
                     yield line
+            raise ConnectionError("the watch has ended")
+
+        index, lines, first = self.retry(lambda index: (index, lines := read(index), next(lines)))  # only a line shows that the watch works
+        with closing(lines), suppress(OSError, HTTPException, Unavailable):
+            yield first
+            yield from lines
         self._fail_over(index)
         pause(5)

@@ -34,10 +34,10 @@ export interface LockOptions {
 export declare class Client {
     #private;
     constructor(endpoints?: readonly string[], options?: Options);
-    /** Also makes running calls and watches fail. */
+    /** Also makes running calls and watches fail. Locks that are still held expire by themselves. */
     close(): void;
     get(key: string): Promise<Item | undefined>;
-    /** Returns the new revision. */
+    /** Returns the new revision. Copies the value, so that every attempt sends the same bytes. */
     put(key: string, value: Value, options?: {
         ttl?: number | undefined;
         expect?: Condition;
@@ -54,7 +54,7 @@ export declare class Client {
         ttl?: number;
     }): Promise<Item>;
     /** Applies all writes or none, and returns the revisions of the puts. */
-    transact({ expect, put, delete: deletes, ttl }: Transaction): Promise<Record<string, string>>;
+    transact(transaction: Transaction): Promise<Record<string, string>>;
     /** Those of up to 1,000 keys that exist. Never shows part of a transaction. */
     getMany(...keys: string[]): Promise<Map<string, Item>>;
     /** The keys in order. A transaction can fall between two pages; `view` prevents that. */

@@ -3,13 +3,15 @@
 // Elsewhere: failover and retries (transport.ts), renewing a lock (lock.ts).
 // compat-tests/interfaces/kv_clients/lint.sh generates dist/ from src/.
 import { hostname } from "node:os";
-import { Lock, USABLE_SHARE } from "./lock.js";
+import { Lock, MAX_TTL, USABLE_SHARE } from "./lock.js";
 import { countdown, except, pause, Transport, Unavailable } from "./transport.js";
 export { ConditionFailed, KvError, OutcomeUnknown, Unavailable } from "./transport.js";
 const duration = (seconds) => (seconds === undefined ? "never" : `${Math.round(seconds * 1000)}ms`);
 const valueIn = ({ value, value64 }) => (value64 ? Buffer.from(value64, "base64") : value === undefined ? value : Buffer.from(value));
 function split(key) {
     const [bucket = "", ...name] = key.split("/");
+    if (!bucket)
+        throw new TypeError(`invalid key or prefix "${key}": it must start with BUCKET/`);
     return [encodeURIComponent(bucket), encodeURIComponent(name.join("/")).replaceAll(".", "%2E")];
 }
 function keyPath(key) {
@@ -30,7 +32,7 @@ export class Client {
     constructor(endpoints = [], options = {}) {
         this.#transport = new Transport(endpoints, options);
     }
-    /** Also makes running calls and watches fail. */
+    /** Also makes running calls and watches fail. Locks that are still held expire by themselves. */
     close() {
         this.#transport.close();
     }
@@ -38,10 +40,10 @@ export class Client {
         const found = await this.#transport.request({ method: "GET", path: keyPath(key) }).catch(except("NoSuchKey"));
         return found && { key, value: found.body, revision: found.revision };
     }
-    /** Returns the new revision. */
+    /** Returns the new revision. Copies the value, so that every attempt sends the same bytes. */
     async put(key, value, options = {}) {
         const path = `${keyPath(key)}?ttl=${duration(options.ttl)}`;
-        return (await this.#transport.write({ method: "PUT", path, body: value, headers: condition(options) })).revision;
+        return (await this.#transport.write({ method: "PUT", path, body: Buffer.from(value), headers: condition(options) })).revision;
     }
     async delete(key, options = {}) {
         await this.#transport.write({ method: "DELETE", path: keyPath(key), headers: condition(options) });
@@ -61,7 +63,11 @@ export class Client {
         }
     }
     /** Applies all writes or none, and returns the revisions of the puts. */
-    async transact({ expect = {}, put = {}, delete: deletes = [], ttl = {} }) {
+    async transact(transaction) {
+        const { expect, put = {}, delete: deletes = [], ttl = {} } = { expect: {}, ...transaction }; // `expect: undefined` must not mean "no condition"
+        const isRecord = (part) => Object.prototype.toString.call(part) === "[object Object]"; // a Map or a number would look empty
+        if (![expect, put, ttl].every(isRecord))
+            throw new TypeError("`expect`, `put` and `ttl` must be objects with a property for each key");
         const checks = Object.entries(expect).map(([key, state]) => ({ key, [typeof state === "boolean" ? "present" : "revision"]: state }));
         const writes = [
             ...Object.entries(put).map(([key, value]) => ({ put: key, value64: Buffer.from(value).toString("base64"), ttl: duration(ttl[key]) })),
@@ -78,13 +84,14 @@ export class Client {
         const item = value ? { key: fields.key, value, revision: fields.revision } : await this.get(fields.key);
         return item?.revision === fields.revision ? item : undefined;
     }
-    async #page(method, path, body = "") {
-        for (;;) {
+    #page(method, path, body = "") {
+        return this.#transport.retry(async () => {
             const page = JSON.parse(String((await this.#transport.request({ method, path, body })).body));
             const items = await Array.fromAsync(page.items.filter((fields) => "revision" in fields), (fields) => this.#item(fields));
             if (items.every((item) => item !== undefined))
                 return [items, page];
-        }
+            throw new Unavailable("NotDone", "large values change faster than they can be read together");
+        });
     }
     /** Those of up to 1,000 keys that exist. Never shows part of a transaction. */
     async getMany(...keys) {
@@ -101,8 +108,14 @@ export class Client {
             position = `&next=${encodeURIComponent(next)}`;
         }
     }
-    async #token(prefix) {
-        return JSON.parse(String((await this.#transport.request({ method: "GET", path: rangePath(prefix, "limit=1") })).body)).watch;
+    #token(prefix) {
+        const path = rangePath(prefix, "limit=1");
+        return this.#transport.retry(async () => {
+            const { watch } = JSON.parse(String((await this.#transport.request({ method: "GET", path })).body));
+            if (watch)
+                return watch;
+            throw new Unavailable("NotDone", "the server cannot start a watch (fix: check minikv status)");
+        });
     }
     async *#lines(prefix, token) {
         for (;;) {
@@ -162,15 +175,19 @@ export class Client {
     }
     /** Returns undefined if another client holds the lock. */
     async tryLock(key, { ttl = 10, value = `${hostname()}:${process.pid}` } = {}) {
-        if (!(ttl >= 1))
-            throw new RangeError("the TTL of a lock must be at least 1 second");
+        if (!(ttl >= 1 && ttl <= MAX_TTL))
+            throw new RangeError("the TTL of a lock must be between 1 second and 1 day");
         try {
             let remaining = countdown(ttl * USABLE_SHARE);
             const token = await this.put(key, value, { ttl, expect: false });
-            while (remaining() < ttl / 2) { // a late response may repeat an old result, so only a renewal shows that the key is ours
+            const confirm = async () => {
                 remaining = countdown(ttl * USABLE_SHARE);
                 await this.renew(key, ttl, { expect: token });
-            }
+                if (remaining() < ttl / 2)
+                    throw new Unavailable("NotDone", "the server responds too slowly for this lock (fix: use a longer TTL)");
+            };
+            if (remaining() < ttl / 2)
+                await this.#transport.retry(confirm);
             return new Lock(this.#transport, key, keyPath(key), token, ttl, remaining);
         }
         catch (error) {

@@ -1,5 +1,6 @@
 import { type Transport } from "./transport.js";
 export declare const USABLE_SHARE = 0.9;
+export declare const MAX_TTL = 86400;
 /** From `Client.lock`. `await using` releases it. */
 export declare class Lock implements AsyncDisposable {
     #private;

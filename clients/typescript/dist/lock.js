@@ -5,8 +5,9 @@
 // * a renewal has no idempotency key, because the server would repeat its result without extending the TTL;
 // * once `held` has been false, it stays false, even if a late renewal succeeds.
 import { setTimeout as sleep } from "node:timers/promises";
-import { ConditionFailed, countdown, Unavailable } from "./transport.js";
+import { ConditionFailed, countdown, except, Unavailable } from "./transport.js";
 export const USABLE_SHARE = 0.9; // of the TTL, because the server's clock may run faster than ours
+export const MAX_TTL = 86_400; // a longer one follows the server's wall clock, which can jump ahead
 /** From `Client.lock`. `await using` releases it. */
 export class Lock {
     /** The fencing token: that of a later holder compares greater. */
@@ -42,7 +43,7 @@ export class Lock {
     }
     async release() {
         this.#isLost = true;
-        await this.#send("DELETE").catch((error) => {
+        await this.#send("DELETE").catch(except("Closed")).catch((error) => {
             if (!(error instanceof ConditionFailed || error instanceof Unavailable))
                 throw error; // the key is already gone, or expires by itself
         });

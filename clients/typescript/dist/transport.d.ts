@@ -36,6 +36,7 @@ export declare class Transport {
     readonly retryFor: number;
     constructor(endpoints: readonly string[], { accessKey, secretKey, ca, timeout, retryFor }: Options);
     close(): void;
+    retry<T>(attempt: (index: number) => Promise<T>, once?: boolean, isWrite?: boolean): Promise<T>;
     /** With `once`, makes a single attempt with that timeout. */
     request(request: Request, once?: number): Promise<{
         body: Buffer;

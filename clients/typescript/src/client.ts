@@ -4,7 +4,7 @@
 // compat-tests/interfaces/kv_clients/lint.sh generates dist/ from src/.
 
 import { hostname } from "node:os";
-import { Lock, USABLE_SHARE } from "./lock.js";
+import { Lock, MAX_TTL, USABLE_SHARE } from "./lock.js";
 import { countdown, except, type Options, pause, Transport, Unavailable } from "./transport.js";
 
 export { ConditionFailed, KvError, type Options, OutcomeUnknown, Unavailable } from "./transport.js";
@@ -21,7 +21,7 @@ export interface Transaction { expect?: Record<string, Condition>; put?: Record<
 export interface LockOptions { ttl?: number; value?: Value }
 
 interface Fields { key: string; revision: string; value?: string; value64?: string }
-interface Page { items: Fields[]; next?: string; watch: string }
+interface Page { items: Fields[]; next?: string; watch?: string }
 type Line = { token: string; whole?: true } & ({ type: "token" } | (Fields & { type: Event["type"] }));
 
 const duration = (seconds?: number) => (seconds === undefined ? "never" : `${Math.round(seconds * 1000)}ms`);
@@ -29,6 +29,7 @@ const valueIn = ({ value, value64 }: Fields) => (value64 ? Buffer.from(value64, 
 
 function split(key: string): [bucket: string, name: string] {
   const [bucket = "", ...name] = key.split("/");
+  if (!bucket) throw new TypeError(`invalid key or prefix "${key}": it must start with BUCKET/`);
   return [encodeURIComponent(bucket), encodeURIComponent(name.join("/")).replaceAll(".", "%2E")];
 }
 
@@ -53,7 +54,7 @@ export class Client {
     this.#transport = new Transport(endpoints, options);
   }
 
-  /** Also makes running calls and watches fail. */
+  /** Also makes running calls and watches fail. Locks that are still held expire by themselves. */
   close(): void {
     this.#transport.close();
   }
@@ -63,10 +64,10 @@ export class Client {
     return found && { key, value: found.body, revision: found.revision };
   }
 
-  /** Returns the new revision. */
+  /** Returns the new revision. Copies the value, so that every attempt sends the same bytes. */
   async put(key: string, value: Value, options: { ttl?: number | undefined; expect?: Condition } = {}): Promise<string> {
     const path = `${keyPath(key)}?ttl=${duration(options.ttl)}`;
-    return (await this.#transport.write({ method: "PUT", path, body: value, headers: condition(options) })).revision;
+    return (await this.#transport.write({ method: "PUT", path, body: Buffer.from(value), headers: condition(options) })).revision;
   }
 
   async delete(key: string, options: { expect?: Condition } = {}): Promise<void> {
@@ -89,7 +90,10 @@ export class Client {
   }
 
   /** Applies all writes or none, and returns the revisions of the puts. */
-  async transact({ expect = {}, put = {}, delete: deletes = [], ttl = {} }: Transaction): Promise<Record<string, string>> {
+  async transact(transaction: Transaction): Promise<Record<string, string>> {
+    const { expect, put = {}, delete: deletes = [], ttl = {} } = { expect: {}, ...transaction }; // `expect: undefined` must not mean "no condition"
+    const isRecord = (part: unknown) => Object.prototype.toString.call(part) === "[object Object]"; // a Map or a number would look empty
+    if (![expect, put, ttl].every(isRecord)) throw new TypeError("`expect`, `put` and `ttl` must be objects with a property for each key");
     const checks = Object.entries(expect).map(([key, state]) => ({ key, [typeof state === "boolean" ? "present" : "revision"]: state }));
     const writes = [
       ...Object.entries(put).map(([key, value]) => ({ put: key, value64: Buffer.from(value).toString("base64"), ttl: duration(ttl[key]) })),
@@ -108,12 +112,13 @@ export class Client {
     return item?.revision === fields.revision ? item : undefined;
   }
 
-  async #page(method: string, path: string, body = ""): Promise<[Item[], Page]> {
-    for (;;) {
+  #page(method: string, path: string, body = ""): Promise<[Item[], Page]> {
+    return this.#transport.retry(async () => {
       const page = JSON.parse(String((await this.#transport.request({ method, path, body })).body)) as Page;
       const items = await Array.fromAsync(page.items.filter((fields) => "revision" in fields), (fields) => this.#item(fields));
       if (items.every((item) => item !== undefined)) return [items, page];
-    }
+      throw new Unavailable("NotDone", "large values change faster than they can be read together");
+    });
   }
 
   /** Those of up to 1,000 keys that exist. Never shows part of a transaction. */
@@ -132,8 +137,13 @@ export class Client {
     }
   }
 
-  async #token(prefix: string): Promise<string> {
-    return (JSON.parse(String((await this.#transport.request({ method: "GET", path: rangePath(prefix, "limit=1") })).body)) as Page).watch;
+  #token(prefix: string): Promise<string> {
+    const path = rangePath(prefix, "limit=1");
+    return this.#transport.retry(async () => {
+      const { watch } = JSON.parse(String((await this.#transport.request({ method: "GET", path })).body)) as Page;
+      if (watch) return watch;
+      throw new Unavailable("NotDone", "the server cannot start a watch (fix: check minikv status)");
+    });
   }
 
   async *#lines(prefix: string, token: string): AsyncGenerator<Line, void> {
@@ -187,14 +197,16 @@ export class Client {
 
   /** Returns undefined if another client holds the lock. */
   async tryLock(key: string, { ttl = 10, value = `${hostname()}:${process.pid}` }: LockOptions = {}): Promise<Lock | undefined> {
-    if (!(ttl >= 1)) throw new RangeError("the TTL of a lock must be at least 1 second");
+    if (!(ttl >= 1 && ttl <= MAX_TTL)) throw new RangeError("the TTL of a lock must be between 1 second and 1 day");
     try {
       let remaining = countdown(ttl * USABLE_SHARE);
       const token = await this.put(key, value, { ttl, expect: false });
-      while (remaining() < ttl / 2) { // a late response may repeat an old result, so only a renewal shows that the key is ours
+      const confirm = async () => { // a late response may repeat an old result, so only a prompt renewal shows that the key is ours
         remaining = countdown(ttl * USABLE_SHARE);
         await this.renew(key, ttl, { expect: token });
-      }
+        if (remaining() < ttl / 2) throw new Unavailable("NotDone", "the server responds too slowly for this lock (fix: use a longer TTL)");
+      };
+      if (remaining() < ttl / 2) await this.#transport.retry(confirm);
       return new Lock(this.#transport, key, keyPath(key), token, ttl, remaining);
     } catch (error) {
       return except("ConditionFailed")(error);

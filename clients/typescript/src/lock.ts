@@ -6,9 +6,10 @@
 // * once `held` has been false, it stays false, even if a late renewal succeeds.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { ConditionFailed, countdown, type Transport, Unavailable } from "./transport.js";
+import { ConditionFailed, countdown, except, type Transport, Unavailable } from "./transport.js";
 
 export const USABLE_SHARE = 0.9; // of the TTL, because the server's clock may run faster than ours
+export const MAX_TTL = 86_400; // a longer one follows the server's wall clock, which can jump ahead
 
 /** From `Client.lock`. `await using` releases it. */
 export class Lock implements AsyncDisposable {
@@ -47,7 +48,7 @@ export class Lock implements AsyncDisposable {
 
   async release(): Promise<void> {
     this.#isLost = true;
-    await this.#send("DELETE").catch((error: unknown) => {
+    await this.#send("DELETE").catch(except("Closed")).catch((error: unknown) => {
       if (!(error instanceof ConditionFailed || error instanceof Unavailable)) throw error; // the key is already gone, or expires by itself
     });
   }

@@ -10,8 +10,10 @@ import { buffer } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { TLSSocket } from "node:tls";
 
-const MAX_RETRY_SECONDS = 300; // half of the time for which the server remembers an idempotency key
+const RECEIPT_SECONDS = 600; // how long the server remembers an idempotency key
+const MAX_RETRY_SECONDS = RECEIPT_SECONDS / 2;
 const HEARTBEAT_SECONDS = 10; // the longest silence of a healthy watch
+const TRANSIENT_CODES = ["NotDone", "SlowDown", "OutcomeUnknown", "BadGateway"];
 
 /** The defaults of the keys and of `ca`, a PEM file, come from `minikv env`. */
 export interface Options { accessKey?: string; secretKey?: string; ca?: string; timeout?: number; retryFor?: number }
@@ -54,8 +56,8 @@ function parseError(body: string, status = 200): KvError {
   } catch { // from a proxy, or from the wrong port
     [code, message] = [status >= 500 ? "BadGateway" : "UnexpectedResponse", `HTTP ${status}: ${body.slice(0, 200)}`];
   }
-  const isTransient = ["NotDone", "SlowDown", "OutcomeUnknown", "BadGateway"].includes(code);
-  return new (isTransient ? Unavailable : code === "ConditionFailed" ? ConditionFailed : KvError)(code, message);
+  if ([502, 503, 504].includes(status) && !TRANSIENT_CODES.includes(code)) code = "BadGateway"; // a proxy's own JSON
+  return new (TRANSIENT_CODES.includes(code) ? Unavailable : code === "ConditionFailed" ? ConditionFailed : KvError)(code, message);
 }
 
 function variable(name: string): string {
@@ -76,8 +78,8 @@ export class Transport {
     this.#endpoints = (endpoints.length ? endpoints : [variable("MINIKV_HTTP_ENDPOINT")]).map((endpoint) => {
       const url = URL.parse(endpoint);
       const isLocal = url?.protocol === "http:" && ["localhost", "127.0.0.1", "[::1]"].includes(url.hostname);
-      if (url?.pathname !== "/" || !(isLocal || url.protocol === "https:")) {
-        throw new TypeError(`invalid endpoint "${endpoint}": expected https://HOST:PORT, or http://localhost:PORT`);
+      if (endpoint.includes("@") || url?.pathname !== "/" || !(isLocal || url.protocol === "https:")) {
+        throw new TypeError("an endpoint must be https://HOST:PORT or http://localhost:PORT, without credentials or a path");
       }
       return { url, agent: isLocal ? new http.Agent({ keepAlive: true }) : new https.Agent({ keepAlive: true, ca: ca ? readFileSync(ca) : undefined }) };
     });
@@ -112,8 +114,8 @@ export class Transport {
     if (this.#current === index) this.#current = (index + 1) % this.#endpoints.length;
   }
 
-  async #retry<T>(attempt: (index: number) => Promise<T>, seconds: number, isWrite = false): Promise<T> {
-    const [remaining, untrusted] = [countdown(seconds), new Set<number>()];
+  async retry<T>(attempt: (index: number) => Promise<T>, once = false, isWrite = false): Promise<T> {
+    const [remaining, receipt, untrusted] = [countdown(once ? 0 : this.retryFor), countdown(RECEIPT_SECONDS), new Set<number>()];
     for (let failures = 1, mayBeApplied = false; ; failures++) {
       const index = this.#current;
       try {
@@ -129,8 +131,8 @@ export class Transport {
           await pause(failures);
           if (remaining()) continue;
         }
-        // The server records only these two errors. Any other says nothing about an earlier attempt.
-        if (!isWrite || !mayBeApplied || ["ConditionFailed", "NoSuchKey"].includes(error.code)) throw error;
+        // The server records only these two errors. Any other, or one that comes too late, says nothing about an earlier attempt.
+        if (!isWrite || !mayBeApplied || (["ConditionFailed", "NoSuchKey"].includes(error.code) && receipt())) throw error;
         throw new OutcomeUnknown("OutcomeUnknown", `the write may have been applied; the last error was: ${error.message}`, { cause });
       }
     }
@@ -142,28 +144,35 @@ export class Transport {
       const response = await this.#send(index, request, once || this.#timeout);
       return { body: await buffer(response), revision: response.headers.etag?.slice(1, -1) ?? "" };
     };
-    return this.#retry(attempt, once ? 0 : this.retryFor, !!request.headers?.["Idempotency-Key"]);
+    return this.retry(attempt, once > 0, !!request.headers?.["Idempotency-Key"]);
   }
 
   write(request: Request): Promise<{ body: Buffer; revision: string }> {
     return this.request({ ...request, headers: { ...request.headers, "Idempotency-Key": randomUUID() } });
   }
 
+  async *#read<Line extends { type: string }>(index: number, path: string): AsyncGenerator<Line, void> {
+    let rest = "";
+    for await (const chunk of (await this.#send(index, { method: "GET", path }, HEARTBEAT_SECONDS + this.#timeout)).setEncoding("utf8")) {
+      const texts = (rest + String(chunk)).split("\n");
+      rest = texts.pop()!;
+      for (const text of texts) {
+        const line = JSON.parse(text) as Line;
+        if (line.type === "error") throw parseError(text);
+        yield line;
+      }
+    }
+    throw new Error("the watch has ended");
+  }
+
   /** The lines of a watch, until its connection fails. The caller resumes it. */
   async *stream<Line extends { type: string }>(path: string): AsyncGenerator<Line, void> {
-    const attempt = async (index: number) => [index, await this.#send(index, { method: "GET", path }, HEARTBEAT_SECONDS + this.#timeout)] as const;
-    const [index, response] = await this.#retry(attempt, this.retryFor);
-    let rest = "";
+    const attempt = async (index: number, lines = this.#read<Line>(index, path)) => [index, lines, await lines.next()] as const;
+    const [index, opened, first] = await this.retry(attempt); // only a line shows that the watch works
+    await using lines = opened;
     try {
-      for await (const chunk of response.setEncoding("utf8")) {
-        const texts = (rest + String(chunk)).split("\n");
-        rest = texts.pop()!;
-        for (const text of texts) {
-          const line = JSON.parse(text) as Line;
-          if (line.type === "error") throw parseError(text);
-          yield line;
-        }
-      }
+      yield first.value!;
+      yield* lines;
     } catch (error) {
       if (error instanceof SyntaxError || (error instanceof KvError && !(error instanceof Unavailable))) throw error; // not a failed connection
     }

@@ -1,7 +1,9 @@
 """Makes one call with the Python client for each JSON line of its input, so that one set of tests covers both clients."""
 
 import json
+import signal
 import sys
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -55,6 +57,13 @@ class Session:
         return None
 
 
+def skip_an_hour(*_: object) -> None:
+    """What a suspended machine sees when it resumes: only the wall clock has advanced."""
+    earlier = time.time
+    time.time = lambda: earlier() + 3600
+
+
+signal.signal(signal.SIGUSR2, skip_an_hour)
 session = Session()
 for line in sys.stdin:
     try:

@@ -75,6 +75,12 @@ function describeError(error: unknown): string[] {
   throw error;
 }
 
+// What a suspended machine sees when it resumes: only the wall clock has advanced.
+process.on("SIGUSR2", () => {
+  const earlier = Date.now;
+  Date.now = () => earlier() + 3_600_000;
+});
+
 for await (const line of createInterface({ input: process.stdin })) {
   const reply = await run(JSON.parse(line) as Call).then((result) => ({ result }), (error: unknown) => ({ error: describeError(error) }));
   console.log(JSON.stringify(reply));

@@ -17,13 +17,13 @@ class Fixture:
         self.lab, self.cleanup, self.node = lab, cleanup, lab.node_with_directories(0)
         self.node.start()
         self.url = f"http://{self.node.http}"
+        self.variables = {"PATH": lab.environment["PATH"], "AWS_ACCESS_KEY_ID": ACCESS, "AWS_SECRET_ACCESS_KEY": SECRET, "MINIKV_HTTP_ENDPOINT": self.url}
 
     def proxy(self) -> Proxy:
         return Proxy(self.cleanup, self.node.port + 1)
 
     def client(self, language: str, *endpoints: str, **options: object) -> Driver:
-        variables = {"PATH": self.lab.environment["PATH"], "AWS_ACCESS_KEY_ID": ACCESS, "AWS_SECRET_ACCESS_KEY": SECRET, "MINIKV_HTTP_ENDPOINT": self.url}
-        driver = Driver(self.cleanup, self.lab.home, language, variables)
+        driver = Driver(self.cleanup, self.lab.home, language, self.variables)
         driver("connect", endpoints=endpoints, **options)
         return driver
 

@@ -93,6 +93,9 @@ class Driver(Program):
         super().__init__(cleanup, home, language, "driver", environment)
         self.calls = 0
 
+    def skip_an_hour(self) -> None:
+        self.process.send_signal(signal.SIGUSR2)
+
     def begin(self, call: str, **arguments: object) -> None:
         self.calls += 1
         self.send(json.dumps({"call": call, **arguments}))
@@ -108,10 +111,14 @@ class Driver(Program):
         self.begin(call, **arguments)
         return self.finish()
 
-    def failure(self, call: str, **arguments: object) -> tuple[str, ...]:
-        """The class and code of the error that the call must raise."""
+    def finish_with_error(self) -> tuple[str, ...]:
+        """The class, code and message of the error that the call must raise."""
         try:
-            result = self(call, **arguments)
+            result = self.finish()
         except CallFailed as error:
-            return error.args[:2]
-        raise AssertionError(f"{call} {arguments} returned {result}")
+            return error.args
+        raise AssertionError(f"call {self.calls} returned {result}")
+
+    def failure(self, call: str, **arguments: object) -> tuple[str, ...]:
+        self.begin(call, **arguments)
+        return self.finish_with_error()[:2]

@@ -1,8 +1,13 @@
 """Reads and writes return what was stored, and a write is applied once, whatever happens to its response."""
 
+import os
+import subprocess
+
+from faults.accidents.cases import CASES, Case
 from harness import HOST, free_port, until
 
 from .fixture import Fixture, with_each_client
+from .programs import PATIENCE, PROJECT_VARIABLE
 
 ODD_NAMES = [".", "..", "../other/a", "a/../b", "a//b", "/a", "a/", " a b+c ", "%2F%", "a?b=c&d#e", "a\nb\r\t\x01", '"\\', "é☃😀\u2028", "__proto__", "x" * 1024]
 CONDITION_FAILED = "ConditionFailed", "ConditionFailed"
@@ -97,12 +102,98 @@ def error_says_whether_the_write_may_be_applied(fixture: Fixture, language: str)
 
 
 @with_each_client
+def json_error_of_a_proxy_leaves_the_outcome_unknown(fixture: Fixture, language: str) -> None:
+    gateway = fixture.proxy()
+    kv = fixture.client(language, gateway.url, retry_for=0.5)
+    for code in "504", '"GatewayTimeout"':
+        gateway.respond_with(504, f'{{"error": {{"code": {code}, "message": "no response"}}}}')
+        assert kv.failure("put", key="kv/a", value="01")[0] == "OutcomeUnknown"
+    assert fixture.exists("kv/a")
+
+
+@with_each_client
+def failed_condition_is_not_trusted_after_the_idempotency_key_may_have_expired(fixture: Fixture, language: str) -> None:
+    silent, forgetful = fixture.proxy(), fixture.proxy()
+    silent.loses_responses, forgetful.response_delay = True, 3
+    forgetful.respond_with(412, '{"error": {"code": "ConditionFailed", "message": "the key exists"}}')
+    kv = fixture.client(language, silent.url, forgetful.url, timeout=60)
+    kv.begin("put", key="kv/a", value="01", expect=False)
+    until("the first attempt is applied", lambda: fixture.exists("kv/a"), 60, 0.05)
+    silent.break_connections()
+    until("the second attempt begins", lambda: forgetful.sockets, 60, 0.01)
+    kv.skip_an_hour()
+    assert (error := kv.finish_with_error())[0] == "OutcomeUnknown", error
+
+
+@with_each_client
+def read_gives_up_if_an_omitted_value_keeps_changing(fixture: Fixture, language: str) -> None:
+    proxy = fixture.proxy()
+    # Serves as the page, and as a value with another revision.
+    proxy.respond_with(200, '{"items": [{"key": "kv/a", "revision": "0000000000000001"}]}')
+    proxy.response_delay = 0.05
+    kv = fixture.client(language, proxy.url, retry_for=0.5)
+    assert kv.failure("range", key="kv/") == kv.failure("get_many", keys=["kv/a"]) == ("Unavailable", "NotDone")
+
+
+def run_javascript(fixture: Fixture, body: str) -> None:
+    """For calls that JSON cannot express."""
+    program = f'import assert from "node:assert"; import {{ Client }} from "minikv-client"; const kv = new Client(); {body}'
+    subprocess.run(["node", "--input-type=module", "-e", program], cwd=os.environ[PROJECT_VARIABLE], env=fixture.variables, timeout=PATIENCE, check=True)
+
+
+def malformed_transaction_is_rejected(fixture: Fixture) -> None:
+    run_javascript(
+        fixture,
+        """
+        const put = { "kv/a": "1" };
+        for (const part of [{ expect: undefined }, { expect: false }, { expect: new Map([["kv/a", true]]) }, { ttl: 30 }, { put: new Map([["kv/a", "1"]]) }]) {
+          await assert.rejects(kv.transact({ put, delete: ["kv/b"], ...part }), TypeError);
+        }
+        """,
+    )
+    assert not fixture.exists("kv/a")
+
+
+def put_stores_the_bytes_that_it_was_called_with(fixture: Fixture) -> None:
+    run_javascript(
+        fixture,
+        """
+        const buffer = Buffer.from("old"), written = kv.put("kv/a", buffer);
+        buffer.write("new");
+        await written;
+        await assert.rejects(kv.put("kv/a", undefined), TypeError);
+        assert.equal(String((await kv.get("kv/a")).value), "old");
+        """,
+    )
+
+
+def client_can_be_closed_in_the_scope_of_a_lock(fixture: Fixture) -> None:
+    run_javascript(fixture, 'await using lock = await kv.lock("kv/lock"); kv.close();')
+
+
+for test in malformed_transaction_is_rejected, put_stores_the_bytes_that_it_was_called_with, client_can_be_closed_in_the_scope_of_a_lock:
+    CASES.append(Case(test, "typescript", {}))
+
+
+@with_each_client
+def endpoint_with_credentials_is_rejected_without_showing_them(fixture: Fixture, language: str) -> None:
+    kv = fixture.client(language)
+    for endpoint in f"http://ann:hunter2@{fixture.node.http}", f"http://ann:hunter2@{fixture.node.http}/kv/v1":
+        kv.begin("connect", endpoints=[endpoint])
+        kind, _, message = kv.finish_with_error()
+        assert kind == "InvalidArgument" and "hunter2" not in message, message
+
+
+@with_each_client
 def mistakes_are_reported_without_retries(fixture: Fixture, language: str) -> None:
     kv = fixture.client(language, retry_for=300)
     for key in "kv", "kv/", "/a":
         assert kv.failure("get", key=key)[0] == "InvalidArgument"
+    for prefix in "", "/kv/a":
+        assert kv.failure("range", key=prefix)[0] == kv.failure("watch", key=prefix)[0] == "InvalidArgument"
     assert kv.failure("get", key="absent/a") == ("Error", "NoSuchBucket")
-    assert kv.failure("try_lock", key="kv/a", ttl=0)[0] == "InvalidArgument"
+    for ttl in 0, 86_401:
+        assert kv.failure("try_lock", key="kv/a", ttl=ttl)[0] == "InvalidArgument"
     # Creating a client opens no connection.
     for endpoint in "http://minikv.invalid:9001", "localhost:9001", f"{fixture.url}/kv/v1":
         assert kv.failure("connect", endpoints=[endpoint])[0] == "InvalidArgument"

@@ -72,3 +72,19 @@ def holder_notices_a_deleted_key_before_its_deadline(fixture: Fixture, language:
     holder("delete", key=KEY)
     until("the first renewal fails", lambda: not holder("held"), 15)
     holder("release")
+
+
+@with_each_client
+def holder_notices_that_its_machine_was_suspended(fixture: Fixture, language: str) -> None:
+    holder = fixture.client(language)
+    holder("lock", key=KEY, ttl=600)
+    holder.skip_an_hour()
+    until("the lock is lost", lambda: not holder("held"), 15)
+
+
+@with_each_client
+def acquisition_gives_up_if_every_response_is_too_late(fixture: Fixture, language: str) -> None:
+    proxy = fixture.proxy()
+    proxy.response_delay = 2.5
+    kv = fixture.client(language, proxy.url, timeout=60, retry_for=1)
+    assert kv.failure("try_lock", key=KEY, ttl=6) == ("Unavailable", "NotDone")

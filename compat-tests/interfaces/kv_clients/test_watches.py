@@ -30,6 +30,27 @@ def watch_resumes_after_a_broken_connection_and_a_restart(fixture: Fixture, lang
 
 
 @with_each_client
+def page_without_a_token_is_requested_again(fixture: Fixture, language: str) -> None:
+    proxy = fixture.proxy()
+    # From a node that could list the keys, but could not read the end of the change feed.
+    proxy.respond_with(200, '{"items": []}')
+    kv = fixture.client(language, proxy.url, fixture.url)
+    kv("watch", key="kv/")
+    fixture.fill(["kv/a"])
+    assert kv("next")[:2] == ["put", "kv/a"]
+
+
+@with_each_client
+def watch_gives_up_if_every_stream_fails_at_once(fixture: Fixture, language: str) -> None:
+    proxy = fixture.proxy()
+    kv = fixture.client(language, proxy.url, retry_for=0.5)
+    for body in '{"type": "error", "error": {"code": "NotDone", "message": "no leader"}}\n', "":
+        proxy.respond_with(200, body)
+        kv("watch", key="kv/", after="token")
+        assert kv.failure("next")[0] == "Unavailable"
+
+
+@with_each_client
 def expired_token_fails_a_watch_and_reloads_a_view(fixture: Fixture, language: str) -> None:
     create_bucket(fixture.node, "data")
     proxy, watcher = fixture.proxy(), fixture.client(language)
