@@ -3,14 +3,22 @@
 #
 # SCREENSHOTS=DIR saves screenshots of the pages. CHROMIUM overrides the browser found in PATH. Requires slapd.
 # CONSOLE_DIR=gateway/console tests the files on disk instead of those in BIN.
+# CONSOLE_BROWSER=firefox uses Firefox ESR instead, which only first_tour supports.
 # PROFILES=desktop or PROFILES=phone tests one device instead of both.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 bin=$(realpath "$1")
 shift
 here=compat-tests/interfaces/console
-command -v chromium >/dev/null || [ -n "${CHROMIUM:-}" ] || { apt-get update -q && apt-get install -qqy --no-install-recommends chromium; } >/dev/null
-[ -d $here/node_modules/oidc-provider ] || npm ci --silent --no-audit --no-fund --prefix $here
+require() { command -v "$1" >/dev/null || { apt-get update -q && apt-get install -qqy --no-install-recommends "$1"; } >/dev/null; }
+if [ "${CONSOLE_BROWSER:-}" = firefox ]; then
+  require firefox-esr
+  FIREFOX=$(command -v firefox-esr)
+  export FIREFOX
+elif [ -z "${CHROMIUM:-}" ]; then
+  require chromium
+fi
+npm ls --silent --prefix $here >/dev/null || npm ci --silent --no-audit --no-fund --prefix $here
 
 $here/node_modules/.bin/tsc --project $here
 $here/node_modules/.bin/eslint --config $here/eslint.config.js --max-warnings 0 gateway/console $here/{,harness/}*.js

@@ -235,7 +235,11 @@ const GRAPHEMES = new Intl.Segmenter();
 export function ShortName({ text, title = text }) {
   const characters = [...GRAPHEMES.segment(text)];
   const cut = characters.length < 14 ? 0 : characters[Math.max(characters.length >> 1, characters.length - 24)].index;
-  return html`<span class="name short" dir="auto" title=${title}>${cut > 0 && html`<span class="start">${text.slice(0, cut)}</span>`}<span class="ending">${text.slice(cut)}</span></span>`;
+  // Screen readers would read the two parts as two words.
+  return html`<span class="name short" dir="auto" title=${title} aria-hidden=${cut > 0}>
+      ${cut > 0 && html`<span class="start">${text.slice(0, cut)}</span>`}<span class="ending">${text.slice(cut)}</span>
+    </span>
+    ${cut > 0 && html`<span class="unseen">${text}</span>`}`;
 }
 
 /** @param {{ text: string, kind?: "good" | "bad" | "warning" | "" }} props */

@@ -1,4 +1,4 @@
-// Runs the steps of a test in Chromium. The first step that fails ends the run, with a screenshot if SCREENSHOTS is set.
+// Runs the steps of a test in Chromium, or in Firefox if FIREFOX is its path. The first step that fails ends the run, with a screenshot if SCREENSHOTS is set.
 //
 // Elsewhere: the servers (`server`), and input by mouse or keyboard (`user`).
 
@@ -14,14 +14,26 @@ export const server = await startServer("data", [], { MINIKV_OUTBOUND_ATTEMPTS: 
 export const { address } = server;
 export const api = await rootClient(server);
 export const { root } = api;
-const pictures = process.env.SCREENSHOTS;
+// In Firefox, a screenshot adds a style element, which violates the Content Security Policy.
+const pictures = !process.env.FIREFOX && process.env.SCREENSHOTS;
 if (pictures) mkdirSync(pictures, { recursive: true });
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
-const browser = await chromium.launch({
-  executablePath: process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim(),
-  args: ["--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1"],
-});
+/** Neither browser can resolve a name other than localhost. */
+async function launch() {
+  if (process.env.FIREFOX) {
+    // Playwright 1.65 and later need emulation.setMediaFeaturesOverride, which Firefox ESR 153 lacks.
+    const { firefox } = await import("playwright-for-firefox-esr");
+    // This channel drives an unmodified Firefox through WebDriver BiDi.
+    return firefox.launch({ channel: "moz-firefox", executablePath: process.env.FIREFOX, firefoxUserPrefs: { "network.dns.disabled": true, "ui.prefersReducedMotion": 1 } });
+  }
+  return chromium.launch({
+    executablePath: process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim(),
+    args: ["--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1"],
+  });
+}
+
+const browser = await launch();
 
 let passed = 0;
 const began = Date.now();
