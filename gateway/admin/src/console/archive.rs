@@ -45,7 +45,7 @@ const MAX_SELECTED: usize = 1_000;
 const MAX_OBJECTS: usize = 100_000;
 const MAX_KEY_BYTES: usize = 16 << 20;
 const MAX_DOWNLOADS: u64 = 8;
-/// The largest index takes about an eighth of this.
+/// The largest index and its names take about a fifth of this.
 const MEMORY_PER_DOWNLOAD: u64 = 256 << 20;
 const MAX_DOWNLOADS_PER_USER: usize = 2;
 const CONCURRENT_CHECKS: usize = 32;
@@ -169,7 +169,7 @@ struct Archive {
     current: String,
     /// The rest of the current object.
     content: Option<ContentStream>,
-    /// `None` once it is complete.
+    /// `None` unless it is being sent.
     zip: Option<ZipStream>,
     _permit: Arc<str>,
 }
@@ -192,7 +192,7 @@ impl Archive {
             key_bytes: 0,
             current: String::new(),
             content: None,
-            zip: Some(ZipStream::new()),
+            zip: None,
         };
         if names.is_empty() {
             archive.add_folder(&prefix).await?;
@@ -236,6 +236,8 @@ impl Archive {
     }
 
     async fn send(mut self, disposition: &str) -> Response {
+        let keys = self.keys.iter().map(|key| self.relative(key));
+        self.zip = Some(ZipStream::new(keys));
         let first = self.next_bytes().await;
         let first = match first {
             Ok(first) => stream::iter(first.map(Ok::<Bytes, String>)),
@@ -295,6 +297,10 @@ impl Archive {
         Ok(())
     }
 
+    fn relative<'a>(&self, key: &'a str) -> &'a str {
+        key.strip_prefix(&self.prefix).unwrap_or(key)
+    }
+
     fn request(&self, key: &str) -> GetObject {
         GetObject {
             bucket: self.bucket.clone(),
@@ -329,7 +335,7 @@ impl Archive {
                 object => object?,
             };
             zip.start_entry(
-                key.strip_prefix(&self.prefix).unwrap_or(&key),
+                self.relative(&key),
                 object.head.size,
                 object.head.modified_ms / 1_000,
             )?;

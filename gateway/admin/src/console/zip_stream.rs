@@ -1,7 +1,10 @@
 //! Writes an uncompressed ZIP file in pieces, without seeking.
 //!
-//! Always true: no entry's name leads out of the directory that the archive is extracted to.
+//! Always true:
+//! * no entry's name leads out of the directory that the archive is extracted to;
+//! * no file has the name of a folder, and a file that is renamed keeps its extension.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -38,14 +41,25 @@ impl Write for SharedBuffer {
 pub struct ZipStream {
     writer: ZipWriter<StreamWriter<SharedBuffer>>,
     output: SharedBuffer,
+    /// The safe name of every key, and whether it is taken.
+    names: BTreeMap<String, bool>,
 }
 
 impl ZipStream {
-    pub fn new() -> ZipStream {
+    /// `keys` are those of all entries that will be added.
+    pub fn new<'a>(keys: impl Iterator<Item = &'a str>) -> ZipStream {
+        let mut names = BTreeMap::new();
+        for key in keys {
+            // A key that is safe as it is has the first claim to its name.
+            let name = safe_name(key);
+            let is_unchanged = name == key;
+            *names.entry(name).or_default() |= is_unchanged;
+        }
         let output = SharedBuffer::default();
         ZipStream {
             writer: ZipWriter::new_stream(output.clone()),
             output,
+            names,
         }
     }
 
@@ -64,9 +78,33 @@ impl ZipStream {
         match (key.strip_suffix('/'), size) {
             // The marker of the folder that is being downloaded.
             (_, 0) if key.is_empty() => Ok(()),
-            (Some(folder), 0) => self.writer.add_directory(entry_name(folder), options),
-            _ => self.writer.start_file(entry_name(key), options),
+            (Some(folder), 0) => {
+                let name = safe_name(folder) + "/";
+                if self.names.insert(name.clone(), true).is_some() {
+                    return Ok(());
+                }
+                self.writer.add_directory(name, options)
+            }
+            _ => {
+                let name = self.file_name(key);
+                self.writer.start_file(name, options)
+            }
         }
+    }
+
+    fn file_name(&mut self, key: &str) -> String {
+        let mut name = safe_name(key);
+        let folder = format!("{name}/");
+        let next = self.names.range(folder.clone()..).next();
+        let is_folder = next.is_some_and(|(other, _)| other.starts_with(&folder));
+        let is_taken = name != key && self.names.insert(name.clone(), true) == Some(true);
+        if is_folder || is_taken {
+            let base = name.rfind('/').map_or(0, |slash| slash + 1);
+            let extension = name.rfind('.').filter(|dot| *dot > base);
+            let suffix = format!("~{}", hex(&Sha256::digest(key)[..4]));
+            name.insert_str(extension.unwrap_or(name.len()), &suffix);
+        }
+        name
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -88,24 +126,17 @@ impl ZipStream {
     }
 }
 
-fn entry_name(key: &str) -> String {
+fn safe_name(key: &str) -> String {
     let segments = key.split('/').map(|segment| match segment {
-        "" => "%".to_owned(),
-        "." | ".." => segment.replace('.', "%2E"),
-        _ => segment.replace('\\', "%5C").replace('\0', "%00"),
+        "" | "." | ".." => "_".repeat(segment.len().max(1)),
+        _ => segment.replace(['\\', '\0'], "_"),
     });
     let name = segments.collect::<Vec<_>>().join("/");
     // A drive letter on Windows.
-    let name = if name.get(1..2) == Some(":") {
-        name.replacen(':', "%3A", 1)
+    if name.get(1..2) == Some(":") {
+        name.replacen(':', "_", 1)
     } else {
         name
-    };
-    // An escaped name could be that of another key.
-    if name == key {
-        name
-    } else {
-        format!("{name}~{}", hex(&Sha256::digest(key)[..4]))
     }
 }
 
@@ -115,18 +146,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn archive_entries_stay_inside_their_directory() {
+    fn archive_entries_stay_inside_their_directory_and_never_collide() {
         let names = [
             ("ü/100% a", "ü/100% a"),
-            ("../a", "%2E%2E/a~61b4c98b"),
-            ("/etc/a", "%/etc/a~5016c3c3"),
-            ("..\\a", "..%5Ca~8fa64e25"),
-            ("..%5Ca", "..%5Ca"),
-            ("C:/a", "C%3A/a~87332d5a"),
-            ("data/", "data/%~a451b6e6"),
+            ("../a", "__/a"),
+            ("/etc/a", "_/etc/a"),
+            ("./etc/a", "_/etc/a~d181e845"),
+            ("..\\a.txt", ".._a~45e59e2b.txt"),
+            (".._a.txt", ".._a.txt"),
+            ("C:/a", "C_/a"),
+            ("C_", "C_~21e070b5"),
+            ("Q: answers.txt", "Q_ answers.txt"),
+            ("data/", "data/_"),
+            ("empty", "empty~2e1cfa82"),
+            ("v1.0/a", "v1.0/a~accbbaa9"),
+            ("v1.0/a/b", "v1.0/a/b"),
         ];
-        let (mut zip, mut file) = (ZipStream::new(), Vec::new());
-        zip.start_entry("empty/", 0, 0).unwrap();
+        let folders = ["empty/", "x\\/", "x_/"];
+        let keys = names.iter().map(|(key, _)| *key).chain(folders);
+        let (mut zip, mut file) = (ZipStream::new(keys), Vec::new());
+        for folder in folders {
+            zip.start_entry(folder, 0, 0).unwrap();
+        }
         for (key, _) in names {
             zip.start_entry(key, key.len() as u64, 1_800_000_000)
                 .unwrap();
