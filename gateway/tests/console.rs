@@ -1,6 +1,7 @@
 //! Tests a real server's console with the requests that a browser sends. `compat-tests/interfaces/console/run.sh`
 //! walks through its pages.
 
+mod bucket_deletion;
 mod usable_buckets;
 
 use std::path::Path;

@@ -195,6 +195,7 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("POST", "/console/v1/sign"),
         ("POST", "/console/v1/links/demo/a?seconds=60"),
         ("GET", "/console/v1/rights?bucket=demo"),
+        ("GET", "/console/v1/deletable/demo"),
         ("GET", "/console/v1/clients"),
         ("GET", "/console/v1/public-access"),
         ("GET", "/console/v1/public-access/demo"),

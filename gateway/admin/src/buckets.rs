@@ -68,7 +68,7 @@ pub struct BucketDeletion {
     pub deleted: u64,
     /// Whether the bucket was deleted. If not, repeat the request.
     pub done: bool,
-    /// The key after which the next request should continue.
+    /// Where the next request should continue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
 }

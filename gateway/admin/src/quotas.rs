@@ -40,6 +40,9 @@ pub struct Quota {
     pub bytes: u64,
     /// Versions, delete markers and open uploads.
     pub objects: u64,
+    /// The objects that a listing shows. Quotas do not use this number.
+    #[serde(default)]
+    pub current_objects: u64,
     /// Absent: there is no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit_bytes: Option<u64>,
@@ -83,6 +86,7 @@ impl Quota {
             name,
             bytes: counted.bytes,
             objects: counted.objects,
+            current_objects: usage.objects,
             limit_bytes: limit.bytes,
             limit_objects: limit.objects,
         }

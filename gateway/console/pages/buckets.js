@@ -23,7 +23,7 @@ import { CreateBucket } from "./create-bucket.js";
  * @property {string} name
  * @property {string} created
  * @property {string} [owner]
- * @property {{ bytes: number, objects: number, limit_bytes?: number }} [usage]
+ * @property {{ bytes: number, current_objects: number, limit_bytes?: number }} [usage]
  * @property {import("../lib/public.js").PublicAccess} [access]
  */
 
@@ -83,7 +83,7 @@ function Table({ buckets }) {
             </th>
             ${hasOwners && html`<td class="wide soft">${owner}</td>`}
             ${hasUsage &&
-            html`<td class="number wide">${usage && number(usage.objects)}</td>
+            html`<td class="number wide">${usage && number(usage.current_objects)}</td>
               <td class="number">${usage && bytes(usage.bytes)}<${Bar} used=${usage?.bytes ?? 0} limit=${usage?.limit_bytes} label=${`Quota usage for ${name}`} /></td>`}
             <td class="number wide soft" title=${exactTime(created)}>${time(created)}</td>
           </tr>`,

@@ -1,6 +1,9 @@
 // Deletes a bucket with all its versions. Closing the dialog stops the deletion.
+//
+// Always true: nothing is deleted until the server has found that every version can be.
 
 import { html, useState } from "../vendor/htm-preact.js";
+import { ask, path } from "../lib/api.js";
 import { Confirm } from "../lib/dialogs.js";
 import { counted } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
@@ -15,6 +18,7 @@ function Remove({ bucket, close }) {
   const [count, setCount] = useState(0);
   const closed = useUnmountSignal();
   const work = async () => {
+    for (let after = ""; after !== null; ) ({ after } = await ask("GET", path`/console/v1/deletable/${bucket}?after=${after}`, undefined, closed));
     for (let removed = 0; ; ) {
       const { snapshots, schedule } = await readSnapshots(bucket);
       if (snapshots.length > 0 || schedule) throw new Error("The bucket has snapshots or a snapshot schedule. Remove them on the Snapshots tab first.");
@@ -22,8 +26,8 @@ function Remove({ bucket, close }) {
       if (closed.aborted) throw new Error(`Stopped after deleting ${counted(removed, "version")}.`);
       if (versions.length === 0) break;
       const left = await deleteObjects(bucket, versions);
-      if (left.length > 0) throw new Error(`Failed to delete "${left[0].key}": ${left[0].message}`);
-      setCount((removed += versions.length));
+      setCount((removed += versions.length - left.length));
+      if (left.length > 0) throw new Error(`Stopped after deleting ${counted(removed, "version")}. Failed to delete "${left[0].key}": ${left[0].message}`);
     }
     await deleteBucket(bucket);
     tell(`Deleted bucket "${bucket}".`);

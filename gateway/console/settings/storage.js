@@ -35,7 +35,7 @@ export function QuotaCard({ bucket, session }) {
   const edit = quota && session.can.includes("minikv:ManageQuotas") && html`<button class="button" onClick=${() => setEdits(true)}>Edit</button>`;
   return html`<${Card} title="Quota" about="Limit the bucket's contents, including all versions." action=${edit}>
     <${LoadStatus} of=${loaded} />
-    ${quota && html`<${Properties} items=${[["Size", usage("bytes", bytes)], ["Objects", usage("objects", number)]]} />`}
+    ${quota && html`<${Properties} items=${[["Size", usage("bytes", bytes)], ["Objects and versions", usage("objects", number)]]} />`}
     ${edits && html`<${QuotaForm} kind="buckets" quota=${quota} close=${() => setEdits(false)} reload=${loaded.reload} />`}
   <//>`;
 }

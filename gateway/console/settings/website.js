@@ -3,9 +3,9 @@
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
 import { Checkbox, Optional, SelectField, TextField } from "../lib/fields.js";
-import { counted } from "../lib/format.js";
-import { PublicBadge } from "../lib/public.js";
+import { counted, visible, withoutTenant } from "../lib/format.js";
 import { link } from "../lib/route.js";
+import { s3, sign } from "../lib/s3.js";
 import { useLoad } from "../lib/ui.js";
 import { RulesCard, SettingCard } from "./card.js";
 import { listOf, stringFields, useConfiguration } from "./configuration.js";
@@ -79,12 +79,32 @@ function Fields({ type, stored }) {
     <${Optional} shown=${chosen !== "site" && rules > 0}><${Checkbox} name="discard" required label=${`Delete ${counted(rules, "redirection rule")}`} /><//>`;
 }
 
-/** @param {{ bucket: string }} props */
-function Visibility({ bucket }) {
-  const { data, error } = useLoad(() => ask("GET", path`/console/v1/public-access/${bucket}`), [bucket]);
+/** Requests the home page as a visitor would, because a bucket can be public in part. @param {{ bucket: string, index: string }} props */
+function HomePage({ bucket, index }) {
+  const { data, error } = useLoad(async () => {
+    const status = (/** @type {string} */ url) => s3({ method: "HEAD", url, as: "arraybuffer" }).then(({ status }) => status, (error) => error.status || Promise.reject(error));
+    const url = await sign({ method: "HEAD", bucket, key: index });
+    const [anonymous, signed] = await Promise.all([status(url.split("?")[0]), status(url)]);
+    return { anonymous, signed, isPublic: anonymous === 200 || (await ask("GET", path`/console/v1/public-access/${bucket}`)).read };
+  }, [bucket, index]);
   if (!data) return error?.message ?? null;
-  if (data.read) return html`<${PublicBadge} access=${data} />`;
-  return html`The bucket is not public. <a href=${link("buckets", `${bucket}/`, { show: "settings", tab: "permissions" })}>Allow anyone to download objects</a> to publish the site.`;
+  const permissions = (/** @type {string} */ words) => html`<a href=${link("buckets", `${bucket}/`, { show: "settings", tab: "permissions" })}>${words}</a>`;
+  if (data.anonymous === 200) return `Anyone can read the home page, ${visible(index)}.`;
+  if (!data.isPublic) return html`The bucket is not public. ${permissions("Allow anyone to download objects")} to publish the site.`;
+  if (data.signed === 404) return html`The home page does not exist. <a href=${link("buckets", `${bucket}/`)}>Upload ${visible(index)}</a> to the top of the bucket.`;
+  return html`Visitors get error ${data.anonymous} for the home page, ${visible(index)}. ${permissions("Check what is public")}.`;
+}
+
+/** @param {{ bucket: string, port: string }} props `port` is the address of the website port */
+function SiteAddress({ bucket, port }) {
+  const on = (/** @type {string} */ hostname) => {
+    const { href } = Object.assign(new URL(port), { hostname });
+    return html`<a href=${href} target="_blank" rel="noopener">${href}</a>`;
+  };
+  const domain = new URL(port).hostname;
+  return html`${on(`${bucket}.${domain}`)}
+    ${bucket.includes(".") && html`<p>Also ${on(bucket)}, if that name points to this server.</p>`}
+    ${domain === "localhost" && html`<p class="soft">A name under localhost works only on the server's machine. For other visitors, set <code>domains</code>.</p>`}`;
 }
 
 /** @param {import("./card.js").CardProps} props */
@@ -105,7 +125,8 @@ export function WebsiteCard({ bucket, may, session }) {
     ["Index document", stored.IndexDocument?.Suffix],
     ["Error document", stored.ErrorDocument?.Key],
     ["Redirect to", redirect && [redirect.Protocol, redirect.HostName].filter(Boolean).join("://")],
-    ["Access", type === "site" && html`<${Visibility} bucket=${bucket} />`],
+    ["Address", type && session.website && html`<${SiteAddress} bucket=${withoutTenant(bucket)} port=${session.website} />`],
+    ["Access", type === "site" && html`<${HomePage} bucket=${bucket} index=${stored.IndexDocument?.Suffix} />`],
     ["Server", !session.website && html`This server does not serve websites. Set <code>website-addr</code> and restart it.`],
   ];
   return html`<${SettingCard} title="Static website hosting" about="Serve the objects that anonymous users can read as a website." ...${{ loaded, items, mayWrite, send }}>

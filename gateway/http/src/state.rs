@@ -52,5 +52,6 @@ pub struct Console {
     pub ca: Option<String>,
     /// The setting `console-url`.
     pub url: Option<String>,
-    pub has_website_port: bool,
+    /// The address of the website port. A bucket's site is a subdomain of its host.
+    pub website: Option<String>,
 }

@@ -52,7 +52,10 @@ pub(crate) async fn build(
                 addresses.s3.0.port(),
             ),
             url: config.console_url.clone(),
-            has_website_port: config.website_addr.is_some(),
+            website: addresses.website.and_then(|addr| {
+                let domain = config.domains.first().map_or("localhost", String::as_str);
+                Address::new(None, addresses.tls, addr.0.port()).beside(domain)
+            }),
             ca: addresses
                 .ca_cert
                 .as_ref()

@@ -27,6 +27,7 @@ pub(crate) struct Sockets {
 pub(crate) struct Addresses {
     pub s3: ListenAddr,
     pub http: ListenAddr,
+    pub website: Option<ListenAddr>,
     pub tls: bool,
     /// The CA of `--tls auto`.
     pub ca_cert: Option<PathBuf>,
@@ -60,7 +61,9 @@ impl Sockets {
     }
 
     pub fn addresses(&self, config: &Config, certificate: &Certificate) -> Addresses {
+        let website = self.website.as_ref().zip(config.website_addr);
         Addresses {
+            website: website.map(|(listener, addr)| bound(listener, addr)),
             s3: bound(&self.s3, config.s3_addr),
             http: bound(&self.http, config.http_addr),
             tls: certificate.watched.is_some(),

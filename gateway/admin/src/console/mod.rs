@@ -10,6 +10,7 @@
 //!   POST /console/v1/archives/BUCKET          a ZIP download                                  (`archive`)
 //!   GET /console/v1/ca.pem                    the CA of `--tls auto`                          public (`authority`)
 //!   GET /console/v1/buckets                   the buckets that the session may use            (`buckets`)
+//!   GET /console/v1/deletable/BUCKET          whether it can delete all of a bucket
 //!   GET /console/v1/rights                    what the session may do with a bucket           (`rights`)
 //!   GET /console/v1/public-access[/BUCKET]    which buckets are public                        (`public_access`)
 //!   POST /console/v1/public-access/BUCKET     what is public, now or with a draft policy
@@ -73,6 +74,7 @@ pub fn routes(state: &HttpState) -> Router<HttpState> {
         .route("/console/v1/sign", post(sign::sign))
         .route("/console/v1/ca.pem", authority::download(state))
         .route("/console/v1/buckets", get(buckets::usable))
+        .route("/console/v1/deletable/{bucket}", get(buckets::deletable))
         .route("/console/v1/rights", get(rights::rights))
         .route("/console/v1/public-access", get(public_access::of_all))
         .route(

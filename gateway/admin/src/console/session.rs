@@ -106,8 +106,8 @@ struct Session {
     cluster: bool,
     /// Whether the store has drives.
     drives: bool,
-    /// Whether this server has a website port.
-    website: bool,
+    /// The address of the website port, without a bucket's name.
+    website: Option<String>,
 }
 
 /// The actions that console pages depend on, other than those on individual buckets.
@@ -155,7 +155,7 @@ impl Session {
             website: state
                 .console
                 .as_ref()
-                .is_some_and(|console| console.has_website_port),
+                .and_then(|console| console.website.clone()),
             cluster: state.cluster.is_some(),
             drives: state.probes.node().drives().has_drives(),
         }

@@ -3,7 +3,8 @@
 //! Always true:
 //! * each version is deleted as by DeleteObjects, so object lock still protects it, and the change feed
 //!   reports it;
-//! * nothing is deleted from a bucket that has snapshots or a schedule for them;
+//! * nothing is deleted from a bucket that has snapshots or a schedule for them, or a version that is
+//!   locked or that the caller may not delete (`check_deletable`);
 //! * a key's newest version is deleted last, so a run that fails uncovers no older version.
 
 use std::time::Duration;
@@ -14,8 +15,8 @@ use minikv_model::auth::caller::Caller;
 
 use crate::ops::bucket_snapshots::obstacle_to_deletion;
 use crate::ops::{
-    DeleteObjects, DeleteTarget, ListVersions, OpContext, OpError, VersionLine, authorize,
-    delete_bucket, delete_objects, list_object_versions,
+    CheckPosition, DeleteObjects, DeleteTarget, ListVersions, OpContext, OpError, VersionLine,
+    authorize, check_deletable, delete_bucket, delete_objects, list_object_versions,
 };
 use crate::store::Versioning;
 use crate::tenancy::bucket::BucketRef;
@@ -29,11 +30,11 @@ pub struct ForceDeleteStep {
     pub deleted: u64,
     /// Whether the bucket itself was deleted.
     pub is_done: bool,
-    /// The key after which the next step continues. `None`: from the beginning.
+    /// The key, or the `CheckPosition`, after which the next step continues. `None`: from the beginning.
     pub after: Option<String>,
 }
 
-/// Deletes versions after the key `after`, and the bucket once it is empty.
+/// Checks all versions, deletes them, and then deletes the bucket. `after` is from the previous step.
 pub fn force_delete_bucket<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
@@ -42,6 +43,10 @@ pub fn force_delete_bucket<'a>(
 ) -> BoxFuture<'a, Result<ForceDeleteStep, OpError>> {
     Box::pin(async move {
         let began = clock::now();
+        let mut check = match &after {
+            Some(after) => CheckPosition::parse(after),
+            None => Some(CheckPosition::default()),
+        };
         let mut step = ForceDeleteStep {
             after,
             ..ForceDeleteStep::default()
@@ -51,6 +56,13 @@ pub fn force_delete_bucket<'a>(
                 return Err(OpError::Request(format!(
                     "The bucket was not deleted, because {why}"
                 )));
+            }
+            if let Some(position) = check.take() {
+                check = check_deletable(ctx, caller, bucket, position, false).await?;
+                step.after = check.as_ref().map(CheckPosition::to_string);
+                if check.is_some() {
+                    continue;
+                }
             }
             let list = ListVersions {
                 bucket: bucket.clone(),

@@ -15,6 +15,7 @@ mod bucket_policy;
 pub mod bucket_settings;
 pub mod bucket_snapshots;
 pub mod bucket_website;
+mod check_deletable;
 mod complete_multipart_upload;
 #[cfg(test)]
 mod confirmation_tests;
@@ -105,6 +106,7 @@ pub use bucket_settings::{
 pub use bucket_website::{
     delete_bucket_website, get_bucket_website, put_bucket_website, website_with_suspensions,
 };
+pub use check_deletable::{CheckPosition, check_deletable};
 pub use complete_multipart_upload::{
     CompleteMultipartUpload, CompleteReply, complete_multipart_upload,
 };

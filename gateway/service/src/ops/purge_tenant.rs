@@ -33,6 +33,7 @@ use minikv_model::object::public_access::PublicAccessBlock;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::ops::check_deletable::is_in_force;
 use crate::ops::delete_objects::{AT_ONCE, MAX_KEYS};
 use crate::ops::{OpContext, quotas};
 use crate::store::{
@@ -455,7 +456,7 @@ async fn delete_unless_locked(
     version: &Version,
 ) -> Result<bool, KvError> {
     let (lock, key) = (version.new.lock, version.key.clone());
-    if lock.hold == Some(true) || lock.retention.is_some_and(|one| kv.now_ms() < one.until_ms) {
+    if is_in_force(lock, kv.now_ms()) {
         return Ok(false);
     }
     // Boxed, so that only the deletes in progress take up the space of their futures.
