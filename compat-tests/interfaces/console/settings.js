@@ -49,6 +49,7 @@ await test("editing a lifecycle rule changes only the edited fields", async () =
   await fill({ Prefix: "" });
   await press("Save", dialog);
   await sees("Apply to the whole bucket?");
+  await press("Cancel", page.getByRole("dialog", { name: "Apply to the whole bucket?" }));
   await submit("Cancel");
   assert.deepEqual(await stored(), expected);
   await press("Edit rule 1");

@@ -22,11 +22,6 @@ export function TextArea({ label, hint, value = "", rows = 2, ...attributes }) {
   return html`<${Field} label=${label} hint=${hint}><textarea rows=${rows} spellcheck=${false} ...${attributes}>${value}</textarea><//>`;
 }
 
-/** The non-empty lines of a `TextArea`. @param {string} text */
-export function splitLines(text) {
-  return text.split("\n").map((line) => line.trim()).filter(Boolean);
-}
-
 /**
  * @param {Record<string, string>} options labels by value
  * @param {string[]} stored

@@ -9,20 +9,18 @@ import { Failure, useLoad, useWork } from "../lib/ui.js";
 export function Tags({ bucket, name, mayWrite }) {
   const { data, error, reload } = useLoad(() => readTags(bucket, name), [bucket, name]);
   const [busy, run] = useWork();
-  const write = (/** @type {string} */ tag, /** @type {string | undefined} */ value) =>
-    run(async () => {
-      // S3 replaces all tags, so start from the current ones.
-      const others = (await readTags(bucket, name)).filter(([other]) => other !== tag);
-      await writeTags(bucket, name, value === undefined ? others : [...others, [tag, value]]);
-      await reload();
-    });
+  const write = async (/** @type {string} */ tag, /** @type {string | undefined} */ value) => {
+    // S3 replaces all tags, so start from the current ones.
+    const others = (await readTags(bucket, name)).filter(([other]) => other !== tag);
+    await writeTags(bucket, name, value === undefined ? others : [...others, [tag, value]]);
+    await reload();
+  };
   const add = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = /** @type {HTMLFormElement} */ (event.target);
     const fields = new FormData(form);
     const [tag, value] = [String(fields.get("tag")).trim(), String(fields.get("value")).trim()];
-    write(tag, value);
-    form.reset();
+    run(() => write(tag, value).then(() => form.reset()));
   };
   if (error) return html`<${Failure} error=${error} retry=${reload} />`;
   if (!data || (!mayWrite && data.length === 0)) return null;
@@ -33,7 +31,7 @@ export function Tags({ bucket, name, mayWrite }) {
         ([tag, value]) =>
           html`<li key=${tag}>
             <span><b>${tag}</b> ${value}</span>
-            ${mayWrite && html`<button class="quiet" aria-label=${`Remove tag ${tag}`} disabled=${busy} onClick=${() => write(tag, undefined)}><${Icon} name="close" /></button>`}
+            ${mayWrite && html`<button class="quiet" aria-label=${`Remove tag ${tag}`} disabled=${busy} onClick=${() => run(() => write(tag, undefined))}><${Icon} name="close" /></button>`}
           </li>`,
       )}
     </ul>

@@ -61,16 +61,13 @@ function withFields(stored, fields) {
   return rule;
 }
 
-/** @param {{ rule?: Rule, save: (rule: Rule) => Promise<void>, close: () => void }} props */
+/** @param {{ rule?: Rule, save: (rule: Rule) => Promise<void>, close: () => void }} props `save` closes the form once the rule is stored */
 export function RuleForm({ rule, save, close }) {
   const stored = rule ?? { ID: `rule-${Date.now().toString(36)}`, Status: "Enabled", Filter: { Prefix: "" } };
   const values = toFields(stored);
   const otherFilters = visible(filters(withPrefix(stored, "")).join(" and "));
   const hint = otherFilters ? `The rule also requires ${otherFilters}. To change that, edit the JSON.` : "Leave blank to apply to the whole bucket.";
-  const send = async (/** @type {Record<string, string>} */ fields) => {
-    await save(withFields(stored, fields));
-    close();
-  };
+  const send = async (/** @type {Record<string, string>} */ fields) => save(withFields(stored, fields));
   const number = (/** @type {keyof typeof values} */ name, /** @type {string} */ label, unit = "days") =>
     html`<${Field} label=${label}><span class="unit"><input name=${name} defaultValue=${values[name]} type="number" min=${values[name] === "0" ? 0 : 1} inputmode="numeric" />${unit}</span><//>`;
   return html`<${Form} title=${rule ? "Edit lifecycle rule" : "Create lifecycle rule"} action=${rule ? "Save" : "Create"} close=${close} send=${send}>

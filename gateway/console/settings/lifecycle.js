@@ -26,6 +26,7 @@ export function LifecycleCard({ bucket, may }) {
     await writeRules(bucket, rules);
     await reload();
     setDraft(undefined);
+    setEdited(undefined);
   };
   const save = async (/** @type {Rule[]} */ rules) => {
     if (newWholeBucketRules(rules, data ?? []).length > 0) setUnconfirmed(rules);
@@ -78,7 +79,6 @@ export function LifecycleCard({ bucket, may }) {
       <p>These lifecycle actions will no longer run. No objects are deleted.</p>
     <//>`}
     ${unconfirmed &&
-    !edited &&
     html`<${Confirm} title="Apply to the whole bucket?" action="Apply to whole bucket" close=${() => setUnconfirmed(undefined)} work=${() => write(unconfirmed)}>
       ${newWholeBucketRules(unconfirmed, data ?? []).map((rule, at) => html`<p key=${at}>${visible(summary(rule))}</p>`)}
       <p>This affects everything in <b class="plain">${bucket}</b>, including existing objects. Data that a rule deletes permanently cannot be restored.</p>

@@ -17,6 +17,12 @@ const parse = (text) => (text.trim() ? JSON.parse(text) : {});
 /** @type {(prefix: string) => string} */
 const toPattern = (prefix) => `${prefix.replace(/[*?]|\$(?=\{)/g, (sign) => `\${${sign}}`)}*`;
 
+/** The folder that a typed entry means, or "" if it names none. Without its slash, "public" would also match "public-secret/". @param {string} entry */
+export function toFolder(entry) {
+  const name = entry.replace(/^[\s/]+/, "").replace(/[\s/]*\**\s*$/, "");
+  return name && `${name}/`;
+}
+
 /** The form writes the current policy version, in which `${` has a meaning that it lacks in the older one. @param {string} text */
 export function isConvertible(text) {
   return parse(text).Version === VERSION || !text.includes("${");
