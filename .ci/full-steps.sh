@@ -222,6 +222,12 @@ step_console_everyday() {
   compat-tests/interfaces/console/run.sh "$minikv" bucket_access bucket_creation bulk_restore folders forms hosting keyboard_focus ca_download narrow_screens snapshots
 }
 
+step console-files foreground 4 release
+step_console_files() { compat-tests/interfaces/console/run.sh "$minikv" uploads cleanup entries; }
+
+step console-firefox foreground 3 release
+step_console_firefox() { CONSOLE_BROWSER=firefox compat-tests/interfaces/console/run.sh "$minikv" first_tour; }
+
 step alerts foreground 1
 step_alerts() { compat-tests/integrations/observability/alerts.sh; }
 

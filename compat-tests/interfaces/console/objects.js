@@ -109,6 +109,7 @@ await test("sorting covers objects beyond the loaded pages, and says so when it 
   await startsWith("n2345", "n0000");
   await press("Name");
   await sees("200 items and more");
+  await page.getByText("Looking for subfolders").waitFor({ state: "detached" });
   // The second page is slow, and the third never arrives.
   let pages = 0;
   await page.route(/continuation-token/, (route) => pages++ === 0 && setTimeout(() => route.continue(), 500));
@@ -137,6 +138,7 @@ await test("search finds a prefix, a whole name, part of a name, and names in su
 
 await test("scrolling loads more objects, and unloaded objects are deleted only if the whole folder is selected", async () => {
   await visit("buckets/files/many/");
+  await startsWith("sub/");
   await select("n0001");
   await page.keyboard.press("ArrowDown");
   await page.keyboard.press("ArrowDown");
@@ -145,7 +147,7 @@ await test("scrolling loads more objects, and unloaded objects are deleted only 
   await page.keyboard.press("Enter");
   assert.equal(await page.locator(":focus").textContent(), "Download ZIP");
   await select("all listed objects");
-  await sees("200 selected");
+  await sees("201 selected");
   await checkScreen("selection");
   await press("Delete");
   await submit("Delete");
@@ -158,7 +160,7 @@ await test("scrolling loads more objects, and unloaded objects are deleted only 
   await press("Select the whole folder");
   await press("Delete");
   await submit("Delete", { "Type delete": "delete" });
-  await sees("Deleted 2,301 objects");
+  await sees("Deleted 2,300 objects");
   assert.equal(await content("files/late.txt"), "late");
 });
 

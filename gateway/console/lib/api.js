@@ -18,7 +18,7 @@
  * @property {string} version
  * @property {boolean} cluster
  * @property {boolean} drives whether the store has drives
- * @property {boolean} website whether the server serves static websites
+ * @property {string | null} website the address of the website port, if the server has one
  */
 
 /**
@@ -178,6 +178,25 @@ export async function ask(method, path, body, signal) {
 }
 
 /**
+ * Adds a hidden frame for a download. In the page itself, an error would replace the console, and the browser would ask whether to leave it.
+ *
+ * @param {(error: Error) => void} failed called if the response is not a download
+ * @param {string} [src]
+ */
+export function downloadFrame(failed, src = "about:blank") {
+  // No event signals that the download has started, and removing the frame earlier would cancel it, so the frame stays.
+  const frame = Object.assign(document.createElement("iframe"), { name: `download-${++downloads}`, hidden: true, src });
+  document.body.append(frame);
+  frame.onload = () => {
+    if (frame.contentDocument?.URL === "about:blank") return;
+    const text = frame.contentDocument?.querySelector("pre")?.textContent ?? "";
+    failed(new Error(parseError(text).message ?? "The download failed. Try again, and check the server's log if it fails again."));
+    frame.remove();
+  };
+  return frame;
+}
+
+/**
  * Downloads the response to a form. The browser streams it to disk, which it cannot do for `fetch`. The request is checked first, and
  * sent from a hidden frame, so that an error appears in the page instead of replacing it.
  *
@@ -190,15 +209,7 @@ export async function downloadForm(action, fields, failed) {
   await request("POST", "/console/v1/sign", {});
   const body = new URLSearchParams({ ...fields, proof: localStorage.getItem(PROOF) ?? "" });
   await request("POST", `${action}?check=true`, body);
-  // No event signals that the download has started, and removing the frame earlier would cancel it, so the frame stays.
-  const frame = Object.assign(document.createElement("iframe"), { name: `download-${++downloads}`, hidden: true });
-  document.body.append(frame);
-  frame.onload = () => {
-    if (frame.contentDocument?.URL === "about:blank") return;
-    const text = frame.contentDocument?.querySelector("pre")?.textContent ?? "";
-    failed(new Error(parseError(text).message ?? "The download failed. Try again, and check the server's log if it fails again."));
-    frame.remove();
-  };
+  const frame = downloadFrame(failed);
   const form = Object.assign(document.createElement("form"), { method: "POST", action, target: frame.name, hidden: true });
   for (const [name, value] of body) form.append(Object.assign(document.createElement("input"), { type: "hidden", name, value }));
   document.body.append(form);

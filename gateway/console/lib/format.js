@@ -75,8 +75,10 @@ const day = new Intl.DateTimeFormat("en", { day: "numeric", month: "short" });
 const dayOfYear = new Intl.DateTimeFormat("en", { day: "numeric", month: "short", year: "numeric" });
 const utcDay = new Intl.DateTimeFormat("en", { day: "numeric", month: "short", year: "numeric", timeZone: "UTC" });
 const clock = new Intl.DateTimeFormat("en", { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
-// With the offset, so that the time can be pasted into a command.
-const exact = new Intl.DateTimeFormat("en", { day: "numeric", month: "short", year: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23", timeZoneName: "shortOffset" });
+/** With the offset, so that the time can be pasted into a command. @type {Intl.DateTimeFormatOptions} */
+const EXACT = { day: "numeric", month: "short", year: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23", timeZoneName: "shortOffset" };
+const exact = new Intl.DateTimeFormat("en", EXACT);
+const precise = new Intl.DateTimeFormat("en", { ...EXACT, fractionalSecondDigits: 3 });
 
 /**
  * A short timestamp: the time for today, otherwise the date.
@@ -101,6 +103,11 @@ export function exactTime(when) {
   return exact.format(new Date(when));
 }
 
+/** With milliseconds, for a time that the user may restore to. Rounded down, it would be before the write. @param {string | number} when */
+export function preciseTime(when) {
+  return precise.format(new Date(when));
+}
+
 /** @param {number} seconds */
 export function duration(seconds) {
   if (seconds < 60) return `${Math.max(1, Math.round(seconds))} s`;
@@ -110,10 +117,10 @@ export function duration(seconds) {
 }
 
 /** The value of a `datetime-local` input. @param {string | number} when */
-export function localInputTime(when) {
+export function localInputTime(when, hasMilliseconds = false) {
   const date = new Date(when);
   if (Number.isNaN(date.getTime())) return "";
-  return new Date(date.getTime() - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+  return new Date(date.getTime() - date.getTimezoneOffset() * 60_000).toISOString().slice(0, hasMilliseconds ? 23 : 19);
 }
 
 /** The time that has passed since `when`. @param {string} when */

@@ -1,7 +1,6 @@
 // Requests to the S3 port. The HTTP port presigns each one and the browser sends it directly, so objects never pass through the console's origin.
 
 import { Refused, ask, path } from "./api.js";
-import { baseName } from "./format.js";
 
 /**
  * @typedef {object} Wanted
@@ -242,6 +241,21 @@ export async function listObjects(bucket, { prefix, after, folders = true, limit
 }
 
 /**
+ * Whether a folder has any objects. `undefined` if the user may not list it, or its bucket does not exist.
+ *
+ * @param {string} bucket
+ * @param {string} prefix
+ */
+export async function folderExists(bucket, prefix) {
+  try {
+    return (await listObjects(bucket, { prefix, folders: false, limit: 1 })).entries.length > 0;
+  } catch (error) {
+    if (error instanceof Refused && [403, 404].includes(error.status)) return undefined;
+    throw error;
+  }
+}
+
+/**
  * @typedef {object} Version
  * @property {string} key
  * @property {string} id
@@ -333,8 +347,11 @@ export async function readHead(bucket, key, version) {
   );
 }
 
+/** Makes the server omit an object's Content-Encoding, so that the browser does not decode it. */
+export const AS_STORED = { "response-content-encoding": "identity" };
+
 /**
- * The first bytes of an object.
+ * The first bytes of an object, as they are stored.
  *
  * @param {string} bucket
  * @param {string} key
@@ -342,10 +359,41 @@ export async function readHead(bucket, key, version) {
  * @param {number} limit bytes
  */
 export async function readStart(bucket, key, version, limit) {
-  const query = versionQuery(version);
+  const query = { ...versionQuery(version), ...AS_STORED };
   const headers = { range: `bytes=0-${limit - 1}` };
   const request = await s3({ bucket, key, query, headers, as: "arraybuffer" });
   return new Uint8Array(request.response);
+}
+
+/**
+ * The first bytes of an object that has a Content-Encoding, or `undefined` if the browser cannot read or decode it. Browsers do not decode
+ * a range, so this requests the whole object and stops early.
+ *
+ * @param {string} bucket
+ * @param {string} key
+ * @param {string | undefined} version
+ * @param {number} limit bytes
+ */
+export async function readDecodedStart(bucket, key, version, limit) {
+  const url = await sign({ bucket, key, query: versionQuery(version) });
+  const control = new AbortController();
+  try {
+    const response = await fetch(url, { cache: "no-store", signal: control.signal });
+    const reader = response.ok && response.body?.getReader();
+    if (!reader) return undefined;
+    const start = new Uint8Array(limit);
+    for (let size = 0; size < limit; ) {
+      const { done, value } = await reader.read();
+      if (done) return start.subarray(0, size);
+      start.set(value.subarray(0, limit - size), size);
+      size += value.length;
+    }
+    return start;
+  } catch {
+    return undefined;
+  } finally {
+    control.abort();
+  }
 }
 
 /**
@@ -360,25 +408,6 @@ export async function deleteObjects(bucket, objects) {
   const headers = await checksum(body);
   const found = root(await s3({ method: "POST", bucket, query: { delete: "", "x-minikv-details": "true" }, body, headers }));
   return children(found, "Error").map((error) => ({ key: text(error, "Key"), message: text(error, "Message"), snapshot: text(error, "Snapshot") }));
-}
-
-/**
- * Saves an object as a file.
- *
- * @param {string} bucket
- * @param {string} key
- * @param {string} [version]
- */
-export async function downloadObject(bucket, key, version) {
-  const name = encodeURIComponent(baseName(key)).replaceAll("'", "%27");
-  const query = { ...versionQuery(version), "response-content-disposition": `attachment; filename*=UTF-8''${name}` };
-  const url = await sign({ bucket, key, query });
-  // An error response would replace the console, so the first byte is tried first. An empty object has none, and returns 416.
-  const headers = { range: "bytes=0-0" };
-  const probe = await fetch(url, { headers, cache: "no-store" }).catch(() => undefined);
-  // `s3` reports the server's message. It cannot be the probe, because it fails on a part of an object that has a Content-Encoding.
-  if (!probe?.ok && probe?.status !== 416) await s3({ url, headers });
-  location.assign(url);
 }
 
 /**

@@ -20,7 +20,7 @@ import { ShortName } from "./ui.js";
  * @property {string} bucket
  * @property {string} key
  * @property {number} sent
- * @property {"waiting" | "sending" | "done" | "exists" | "failed"} state
+ * @property {"waiting" | "sending" | "done" | "exists" | "failed" | "unreadable"} state
  * @property {string} why the error message
  * @property {boolean} replace whether to overwrite an existing object
  * @property {AbortController} control
@@ -34,6 +34,10 @@ const SMALL = 256 << 10;
 /** The limits of one request to sign URLs. */
 const SIGN_COUNT = 100;
 const SIGN_BYTES = 60_000;
+/** How much of a text file is read to recognize UTF-8. */
+const CHARSET_SAMPLE = 4 << 20;
+/** The errors of a file that has changed or disappeared since the user chose it. */
+const UNREADABLE = ["NotReadableError", "NotFoundError"];
 /** Seconds to wait before each retry. */
 const WAITS = [1, 2, 4, 8, 15, 30];
 
@@ -80,6 +84,8 @@ async function send(wanted) {
     try {
       return await (wanted.progress ? inTurn(() => s3(wanted)) : s3(wanted));
     } catch (error) {
+      // Browsers report a file that they cannot read as a failed connection. Reading it throws the real error.
+      if (error instanceof Refused && error.status === 0 && wanted.body instanceof Blob) await wanted.body.slice(0, 1).arrayBuffer();
       const mayPass = error instanceof Refused && (error.status === 0 || error.status >= 500) && error.code !== "NotImplemented";
       if (!mayPass || turn >= WAITS.length) throw error;
       wanted.progress?.(0);
@@ -118,7 +124,7 @@ async function sendWhole(upload, isRetry = false) {
   if (isBatched && !upload.url) signAhead(upload);
   const hasChecksum = needChecksum.has(bucket);
   const url = isBatched ? await upload.url : undefined;
-  const headers = { ...conditions(upload), ...(hasChecksum && (await checksum(file))) };
+  const headers = { ...(await objectHeaders(upload)), ...(hasChecksum && (await checksum(file))) };
   const progress = (/** @type {number} */ sent) => {
     upload.sent = sent;
     changed();
@@ -135,14 +141,27 @@ async function sendWhole(upload, isRetry = false) {
   }
 }
 
+/** Without a charset, browsers show text in a legacy encoding. Text in ASCII needs none, and other encodings cannot be recognized. @param {File} file */
+async function contentType(file) {
+  if (!/^(text\/[^;]*|application\/(json|(x-)?javascript))$/.test(file.type)) return file.type || "application/octet-stream";
+  const sample = await file.slice(0, CHARSET_SAMPLE).arrayBuffer();
+  const hasMore = file.size > CHARSET_SAMPLE;
+  try {
+    const isAscii = new TextDecoder("utf-8", { fatal: true }).decode(sample, { stream: hasMore }).length === file.size;
+    return isAscii ? file.type : `${file.type}; charset=utf-8`;
+  } catch {
+    return file.type;
+  }
+}
+
 /** @param {Upload} upload */
-function conditions({ file, replace }) {
-  const kind = { "content-type": file.type || "application/octet-stream" };
+async function objectHeaders({ file, replace }) {
+  const kind = { "content-type": await contentType(file) };
   return /** @type {Record<string, string>} */ (replace ? kind : { ...kind, "if-none-match": "*" });
 }
 
 /** @param {Upload} upload */
-function sendParts(upload) {
+async function sendParts(upload) {
   const { file, bucket, key, control } = upload;
   /** @type {import("./multipart.js").MultipartUpload["sendPart"]} */
   const sendPart = async (part, start, end) => {
@@ -154,7 +173,7 @@ function sendParts(upload) {
     };
     return (await send({ ...part, body: file.slice(start, end), progress })).getResponseHeader("etag") ?? "";
   };
-  return writeInParts({ target: { bucket, key, signal: control.signal }, headers: conditions(upload), size: file.size, minPartSize: PART, send, sendPart });
+  return writeInParts({ target: { bucket, key, signal: control.signal }, headers: await objectHeaders(upload), size: file.size, minPartSize: PART, send, sendPart });
 }
 
 /** @param {Upload} upload */
@@ -168,8 +187,10 @@ async function run(upload) {
     upload.sent = upload.file.size;
     for (const listener of arrivals) listener(upload.bucket, upload.key);
   } catch (error) {
-    const exists = error instanceof Refused && error.status === 412;
-    upload.state = exists ? "exists" : "failed";
+    if (error instanceof DOMException && UNREADABLE.includes(error.name)) upload.state = "unreadable";
+    // There is nothing to replace in an empty folder's placeholder.
+    else if (error instanceof Refused && error.status === 412) upload.state = upload.key.endsWith("/") ? "done" : "exists";
+    else upload.state = "failed";
     upload.why = /** @type {Error} */ (error).message;
   }
   upload.url = undefined;
@@ -215,34 +236,6 @@ export function upload(bucket, files) {
   start();
 }
 
-/**
- * Collects the dropped files, including those in folders.
- *
- * @param {DataTransfer} dropped
- * @returns {Promise<{ name: string, file: File }[]>} names include the folder path
- */
-export async function droppedFiles(dropped) {
-  const entries = [...dropped.items].map((item) => item.webkitGetAsEntry()).filter((entry) => entry !== null);
-  /** @type {{ name: string, file: File }[]} */
-  const found = [];
-  const walk = async (/** @type {FileSystemEntry} */ entry) => {
-    if (entry.isFile) {
-      const file = await new Promise((resolve, reject) => /** @type {FileSystemFileEntry} */ (entry).file(resolve, reject));
-      found.push({ name: entry.fullPath.replace(/^\//, ""), file });
-      return;
-    }
-    const reader = /** @type {FileSystemDirectoryEntry} */ (entry).createReader();
-    for (;;) {
-      /** @type {FileSystemEntry[]} */
-      const some = await new Promise((resolve, reject) => reader.readEntries(resolve, reject));
-      if (some.length === 0) return;
-      for (const one of some) await walk(one);
-    }
-  };
-  for (const entry of entries) await walk(/** @type {FileSystemEntry} */ (entry));
-  return found;
-}
-
 // ---- upload panel ----
 
 /** @param {Upload[]} some */
@@ -277,11 +270,12 @@ function Line({ upload }) {
     done: bytes(file.size),
     exists: "Already exists",
     failed: visible(why),
+    unreadable: "The file has changed or cannot be read. Choose it again.",
   }[state];
   return html`<li>
     <div>
       <${ShortName} text=${visible(baseName(key))} title=${visible(key)} />
-      <small class=${state === "failed" ? "bad" : ""}>${said}</small>
+      <small class=${state === "failed" || state === "unreadable" ? "bad" : ""}>${said}</small>
       ${state === "sending" && file.size > SMALL && html`<progress max=${file.size || 1} value=${sent} aria-label=${key}></progress>`}
     </div>
     ${state === "exists" && html`<button class="button" onClick=${() => again([upload])}>Replace</button>`}
@@ -296,7 +290,7 @@ function Line({ upload }) {
 const SHOWN = 100;
 /** Of the other uploads only a few are shown, because rendering them would take longer than sending small files. */
 const SHOWN_ROUTINE = 4;
-const ORDER = ["exists", "failed", "sending", "waiting", "done"];
+const ORDER = ["exists", "failed", "unreadable", "sending", "waiting", "done"];
 
 export function Uploads() {
   const [, draw] = useState(0);
@@ -316,16 +310,21 @@ export function Uploads() {
   const of = (/** @type {string} */ state) => uploads.filter((upload) => upload.state === state);
   const open = of("waiting").length + of("sending").length;
   const [all, sent] = [uploads.reduce((sum, { file }) => sum + file.size, 0), uploads.reduce((sum, one) => sum + one.sent, 0)];
-  const exist = of("exists");
-  const title = open ? `Uploading ${counted(open, "file")}` : exist.length || of("failed").length ? "Uploads need attention" : `${counted(uploads.length, "file")} uploaded`;
+  const [exist, failed] = [of("exists"), of("failed")];
+  const stuck = exist.length + failed.length + of("unreadable").length;
+  const title = open ? `Uploading ${counted(open, "file")}` : stuck ? "Uploads need attention" : `${counted(uploads.length, "file")} uploaded`;
   const sorted = ORDER.flatMap(of);
-  const shown = Math.min(SHOWN, exist.length + of("failed").length + SHOWN_ROUTINE);
+  const shown = Math.min(SHOWN, stuck + SHOWN_ROUTINE);
   return html`<section class="uploads" aria-label="Uploads">
     <header>
       <h2 role="status">${title}</h2>
-      ${exist.length > 1 && html`<button class="button" onClick=${() => again(exist)}>Replace all ${exist.length}</button>`}
       <button class="quiet" aria-label=${open ? "Cancel all uploads" : "Close"} onClick=${() => forget(uploads)}><${Icon} name="close" /></button>
     </header>
+    ${(exist.length > 1 || failed.length > 1) &&
+    html`<div class="actions">
+      ${exist.length > 1 && html`<button key="replace" class="button" onClick=${() => again(exist)}>Replace all ${exist.length}</button>`}
+      ${failed.length > 1 && html`<button key="retry" class="button" onClick=${() => again(failed)}>Retry all ${failed.length}</button>`}
+    </div>`}
     ${open > 0 && html`<progress max=${all || 1} value=${sent} aria-label="All uploads"></progress>`}
     <ul>
       ${sorted.slice(0, shown).map((upload) => html`<${Line} key=${upload.id} upload=${upload} />`)}

@@ -9,9 +9,10 @@ import { Empty, Search, useUnmountSignal, useWork } from "../lib/ui.js";
 import { isUploading, whenUploaded } from "../lib/uploads.js";
 import { DeleteItems } from "./delete.js";
 import { downloadItems } from "./download.js";
-import { ListingStatus, useListing } from "./listing.js";
+import { ListingStatus } from "./listing.js";
 import { ObjectPanel } from "./panel.js";
 import { SelectionBar, useSelection } from "./selection.js";
+import { SubfolderStatus, useFolderListing } from "./subfolders.js";
 import { EntryTable } from "./table.js";
 import { Transfer } from "./transfer.js";
 
@@ -101,7 +102,8 @@ export function Contents({ bucket, prefix, object, can, session, unlisted, child
   const [order, setOrder] = useState(/** @type {import("./listing.js").Order} */ ({ by: "key", descending: false }));
   const [dialog, setDialog] = useState(/** @type {{ kind: string, items: Item[] } | undefined} */ (undefined));
   const isSorted = order.by !== "key" || order.descending;
-  const listing = useListing(pageReader(bucket, prefix, text, mode), [bucket, prefix, text, text && mode], isSorted ? order : undefined);
+  const isFiltered = text !== "" && mode !== "prefix";
+  const listing = useFolderListing(pageReader(bucket, prefix, text, mode), [bucket, prefix, text, text && mode], isSorted ? order : undefined, isFiltered);
   const selection = useSelection(listing.entries ?? [], prefix);
   const left = useUnmountSignal();
   useReloadAfterUploads(bucket, prefix, listing);
@@ -133,7 +135,8 @@ export function Contents({ bucket, prefix, object, can, session, unlisted, child
           ${Object.entries(SEARCH_MODES).map(([value, words]) => html`<option key=${value} value=${value}>${words}</option>`)}
         </select>
       </div>
-      <${ListingStatus} listing=${listing} isSorted=${isSorted} isFiltered=${text !== "" && mode !== "prefix"} />
+      <${SubfolderStatus} listing=${listing} />
+      <${ListingStatus} listing=${listing} isSorted=${isSorted} isFiltered=${isFiltered} />
     </div>
     ${selection.items.length > 0 &&
     html`<${SelectionActions}

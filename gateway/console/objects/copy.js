@@ -10,7 +10,7 @@
 import { Refused, path } from "../lib/api.js";
 import { parentFolder, withoutTenant } from "../lib/format.js";
 import { confirmedETag, inTurn, writeInParts } from "../lib/multipart.js";
-import { hasDotSegment, isConfigured, readHead, readTags, s3 } from "../lib/s3.js";
+import { folderExists, hasDotSegment, isConfigured, readHead, readTags, s3 } from "../lib/s3.js";
 import { objectKeys } from "./selection.js";
 
 /** @typedef {import("./selection.js").Item} Item */
@@ -110,6 +110,17 @@ export function checkPlan(plan) {
   if (plan.move && mayBeSame) throw new Error(`${plan.bucket} and ${plan.toBucket} may be the same bucket. Copy the objects instead.`);
   if (hasDotSegment(plan.to)) throw new Error('The destination cannot contain "." or ".." as a name.');
   if (sourceTest(plan)(plan.to)) throw new Error(`A folder cannot be ${plan.move ? "moved" : "copied"} into itself.`);
+}
+
+/** The first existing folder that a plan would mix a selected folder into, if any. @param {Plan} plan */
+export async function findMerge(plan) {
+  for (const { key } of plan.items.filter(({ folder }) => folder)) {
+    const destination = destinationKey(plan, key);
+    // A folder above the source exists because it contains the source.
+    const isAbove = plan.bucket === plan.toBucket && key.startsWith(destination);
+    if (!isAbove && (await folderExists(plan.toBucket, destination))) return `${plan.toBucket}/${destination}`;
+  }
+  return undefined;
 }
 
 /** @param {unknown} error */

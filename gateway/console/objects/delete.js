@@ -5,6 +5,7 @@ import { Confirm } from "../lib/dialogs.js";
 import { counted } from "../lib/format.js";
 import { deleteObjects, readVersioning } from "../lib/s3.js";
 import { tell, useLoad, useUnmountSignal } from "../lib/ui.js";
+import { LockWarning } from "./lock.js";
 import { describeItems, objectKeys } from "./selection.js";
 
 /** By the bucket's versioning state, which the user may be unable to read. */
@@ -39,6 +40,7 @@ export function DeleteItems({ bucket, prefix, items, close, done }) {
   const word = items[0].key === prefix ? "delete" : undefined;
   return html`<${Confirm} title=${`Delete ${describeItems(bucket, prefix, items)}?`} action="Delete" word=${word} close=${close} work=${work}>
     <p>${folders > 0 && `All objects in ${folders === 1 ? "the selected folder" : `the ${folders} selected folders`} will be deleted. `}${CONSEQUENCES[versioning ?? "unknown"]}</p>
+    <${LockWarning} bucket=${bucket} items=${items}>Deleting only hides a locked version. It stays stored, and counts toward quotas.<//>
     ${count > 0 && html`<p role="status">${counted(count, "object")} deleted so far</p>`}
   <//>`;
 }

@@ -1,14 +1,18 @@
 // The deleted objects of a folder, and the subfolders that contain any. Restoring an object removes the delete markers that hide it.
 // If a snapshot protects one of them, the last version is copied instead.
+//
+// Elsewhere: deleting them permanently (`purge`).
 
-import { html, useState } from "../vendor/htm-preact.js";
+import { html, useEffect, useState } from "../vendor/htm-preact.js";
 import { Confirm } from "../lib/dialogs.js";
 import { counted, number, visible } from "../lib/format.js";
-import { link } from "../lib/route.js";
+import { go, link } from "../lib/route.js";
 import { deleteObjects, isConfigured, listVersions, readHead } from "../lib/s3.js";
-import { Empty, tell, useLoad, useUnmountSignal, useWork } from "../lib/ui.js";
+import { Empty, Failure, tell, useLoad, useUnmountSignal, useWork } from "../lib/ui.js";
 import { copyObject } from "./copy.js";
 import { ListingStatus, useListing } from "./listing.js";
+import { ObjectPanel } from "./panel.js";
+import { PurgeItems } from "./purge.js";
 import { SelectionBar, describeItems, useSelection } from "./selection.js";
 import { EntryTable } from "./table.js";
 
@@ -56,7 +60,7 @@ async function readPage(bucket, prefix, cursor, signal) {
   for (const { version, markers } of found) {
     const slash = version.key.indexOf("/", prefix.length);
     const key = slash < 0 ? version.key : version.key.slice(0, slash + 1);
-    if (key !== listed && key !== prefix) entries.push({ key, folder: slash >= 0, size: version.size, modified: markers[0].modified });
+    if (key !== listed && key !== prefix) entries.push({ key, folder: slash >= 0, size: version.size, modified: markers[0].modified, version: version.id });
     listed = key;
   }
   // One deleted object is enough to list a subfolder, so skip the rest of it.
@@ -148,12 +152,28 @@ function RestoreItems({ bucket, prefix, items, close, done }) {
   <//>`;
 }
 
-/** @param {{ bucket: string, prefix: string, mayRestore: boolean }} props */
-export function Deleted({ bucket, prefix, mayRestore }) {
+/** The panel of a deleted object's last version. It closes once the object is restored or gone. @param {Parameters<typeof ObjectPanel>[0]} props */
+function DeletedPanel(props) {
+  const { bucket, name, listing, close } = props;
+  const left = useUnmountSignal();
+  const { data, error, reload } = useLoad(async () => {
+    for await (const [found] of deletedObjects(bucket, { key: name, folder: false }, left)) if (found) return found.version.id;
+    return null;
+  }, []);
+  useEffect(() => void (data && reload()), [listing.entries]);
+  useEffect(() => void (data === null && close()), [data]);
+  if (error) return html`<${Failure} error=${error} retry=${reload} />`;
+  return data && html`<${ObjectPanel} key=${data} ...${props} lastVersion=${data} />`;
+}
+
+/** @param {{ bucket: string, prefix: string, object?: string, can: string[], session: import("../lib/api.js").Session }} props */
+export function Deleted({ bucket, prefix, object, can, session }) {
+  const mayRestore = can.includes("s3:DeleteObjectVersion");
   const listing = useListing((cursor, signal) => readPage(bucket, prefix, cursor ?? { markers: [] }, signal), [bucket, prefix]);
   const isReplicated = useLoad(() => isConfigured(bucket, "replication", "Rule"), [bucket]).data;
   const selection = useSelection(listing.entries ?? [], prefix);
   const [asked, setAsked] = useState(/** @type {Item[] | undefined} */ (undefined));
+  const [doomed, setDoomed] = useState(/** @type {Item[] | undefined} */ (undefined));
   const [busy, run] = useWork();
   const left = useUnmountSignal();
   const done = () => {
@@ -161,6 +181,8 @@ export function Deleted({ bucket, prefix, mayRestore }) {
     listing.reload();
   };
   const start = (/** @type {Item[]} */ items) => (items.length > 1 || items[0].folder ? setAsked(items) : run(() => restore(bucket, items, left).finally(done)));
+  const openKey = object && prefix + object;
+  const href = (/** @type {Item} */ { key, folder }) => link("buckets", `${bucket}/${folder ? key : prefix}`, { show: "deleted", object: folder ? "" : key.slice(prefix.length) });
   const action = (/** @type {Entry} */ entry) =>
     html`<button class="button" disabled=${busy} aria-label=${`Restore ${visible(entry.key.slice(prefix.length))}`} onClick=${() => start([entry])}>Restore</button>`;
   return html`<div class="tools"><span>Deleted objects, and folders that contain them</span><${ListingStatus} listing=${listing} isFiltered /></div>
@@ -170,17 +192,31 @@ export function Deleted({ bucket, prefix, mayRestore }) {
     isReplicated &&
     html`<p>Restoring here does not restore the bucket's replicas. To include them, <a href=${link("buckets", `${bucket}/${prefix}`, { show: "rewind" })}>restore to a point in time</a>.</p>`}
     ${selection.items.length > 0 &&
-    html`<${SelectionBar} selection=${selection} offersFolder=${!listing.isComplete}><button class="button primary" disabled=${busy} onClick=${() => start(selection.items)}>Restore</button><//>`}
+    html`<${SelectionBar} selection=${selection} offersFolder=${!listing.isComplete}>
+      <button class="button primary" disabled=${busy} onClick=${() => start(selection.items)}>Restore</button>
+      <button class="button danger" onClick=${() => setDoomed(selection.items)}>Permanently delete</button>
+    <//>`}
     <${EntryTable}
       label="Deleted objects"
       listing=${listing}
       prefix=${prefix}
       timeLabel="Deleted"
-      href=${(/** @type {Entry} */ entry) => entry.folder && link("buckets", `${bucket}/${entry.key}`, { show: "deleted" })}
+      href=${href}
+      openKey=${openKey}
       selection=${mayRestore ? selection : undefined}
       action=${mayRestore && action}
     >
       <${Empty} title="No deleted objects"><p>Objects that are deleted while versioning is enabled can be restored here.</p><//>
     <//>
+    ${openKey &&
+    html`<${DeletedPanel}
+      key=${openKey}
+      name=${openKey}
+      ...${{ bucket, can, session, listing }}
+      close=${() => go(href({ key: prefix, folder: true }))}
+      show=${(/** @type {string} */ key) => go(href({ key, folder: false }))}
+      act=${(/** @type {string} */ kind, /** @type {string} */ version) => (kind === "purge" ? setDoomed : start)([{ key: openKey, folder: false, version }])}
+    />`}
+    ${doomed && html`<${PurgeItems} bucket=${bucket} prefix=${prefix} items=${doomed} close=${() => setDoomed(undefined)} done=${done} />`}
     ${asked && html`<${RestoreItems} bucket=${bucket} prefix=${prefix} items=${asked} close=${() => setAsked(undefined)} done=${done} />`}`;
 }

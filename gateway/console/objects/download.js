@@ -1,12 +1,29 @@
 // Downloads a selection: one object as it is, anything else as a ZIP file that the server streams.
 
-import { downloadForm, path } from "../lib/api.js";
-import { counted } from "../lib/format.js";
-import { downloadObject } from "../lib/s3.js";
+import { downloadForm, downloadFrame, path } from "../lib/api.js";
+import { baseName, counted } from "../lib/format.js";
+import { AS_STORED, readDecodedStart, readHead, sign, versionQuery } from "../lib/s3.js";
 import { tell, tellError } from "../lib/ui.js";
 
 /** The server's limit. */
 const NAME_LIMIT = 1000;
+const COMPRESSED = /\.(gz|tgz|svgz|br|zst|zz)$/i;
+
+/**
+ * Saves an object as a file. A Content-Encoding is decoded, unless the name promises a compressed file or the content does not match it.
+ *
+ * @param {string} bucket
+ * @param {string} key
+ * @param {string} [version]
+ */
+export async function downloadObject(bucket, key, version) {
+  const head = await readHead(bucket, key, version);
+  const isAsStored = "content-encoding" in head && (COMPRESSED.test(key) || !(await readDecodedStart(bucket, key, version, 1)));
+  const name = encodeURIComponent(baseName(key)).replaceAll("'", "%27");
+  const query = { ...versionQuery(version), ...(isAsStored && AS_STORED), "response-content-disposition": `attachment; filename*=UTF-8''${name}` };
+  const url = await sign({ bucket, key, query });
+  downloadFrame(tellError, url);
+}
 
 /**
  * @param {string} bucket

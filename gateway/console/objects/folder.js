@@ -1,6 +1,6 @@
-// The page of a folder: its header, and uploads by button or by drag and drop.
+// The page of a folder: its header, and uploads.
 //
-// Elsewhere: the current objects (`contents`) and the deleted ones (`deleted`).
+// Elsewhere: the current objects (`contents`), the deleted ones (`deleted`), and drag and drop (`drop`).
 
 import { html, useRef, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
@@ -8,23 +8,30 @@ import { Form } from "../lib/dialogs.js";
 import { visible } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { go, link } from "../lib/route.js";
+import { checksum, folderExists, s3 } from "../lib/s3.js";
 import { Empty, Field, LoadStatus, Menu, Switch, tellError, useLoad } from "../lib/ui.js";
-import { droppedFiles, upload } from "../lib/uploads.js";
+import { upload } from "../lib/uploads.js";
 import { hasSettings } from "../settings/page.js";
 import { Contents } from "./contents.js";
 import { Crumbs } from "./crumbs.js";
 import { Deleted } from "./deleted.js";
 import { downloadItems } from "./download.js";
+import { DropZone } from "./drop.js";
 import { FolderSize } from "./size.js";
 
 /** @param {{ bucket: string, prefix: string, close: () => void }} props */
 function NewFolder({ bucket, prefix, close }) {
   const send = async (/** @type {Record<string, string>} */ { name }) => {
+    const trimmed = name.replace(/^[\s/]+|[\s/]+$/g, "");
+    if (!trimmed) throw new Error("Enter a name for the folder.");
+    const key = `${prefix}${trimmed}/`;
+    // S3 has no folders. An empty object with the folder's name keeps it listed.
+    if (!(await folderExists(bucket, key))) await s3({ method: "PUT", bucket, key, headers: { "if-none-match": "*", ...(await checksum("")) } });
     close();
-    go(link("buckets", `${bucket}/${prefix}${name.replace(/^\/+|\/+$/g, "")}/`));
+    go(link("buckets", `${bucket}/${key}`));
   };
-  return html`<${Form} title="Create folder" action="Open" close=${close} send=${send}>
-    <${Field} label="Folder name" hint="The folder is created when you upload the first object to it."><input name="name" required autofocus autocomplete="off" /><//>
+  return html`<${Form} title="Create folder" action="Create" close=${close} send=${send}>
+    <${Field} label="Folder name"><input name="name" required autofocus autocomplete="off" /><//>
   <//>`;
 }
 
@@ -43,7 +50,6 @@ function UsableFolders({ bucket, prefix, folders }) {
 export function Folder({ bucket, prefix, query, session }) {
   const [creates, setCreates] = useState(false);
   const [measures, setMeasures] = useState(false);
-  const [isOver, setOver] = useState(false);
   const fileInput = useRef(/** @type {HTMLInputElement | null} */ (null));
   const folderInput = useRef(/** @type {HTMLInputElement | null} */ (null));
   const rights = useLoad(() => ask("GET", path`/console/v1/rights?bucket=${bucket}&prefix=${prefix}`), [bucket, prefix]);
@@ -51,23 +57,10 @@ export function Folder({ bucket, prefix, query, session }) {
   const can = rights.data?.can ?? [];
   const may = (/** @type {string} */ action) => can.includes(`s3:${action}`);
   const mayWrite = may("PutObject");
-  const add = (/** @type {{ name: string, file: File }[]} */ files) => upload(bucket, files.map(({ name, file }) => ({ key: prefix + name, file })));
+  const add = (/** @type {import("./drop.js").NamedFile[]} */ files) => upload(bucket, files.map(({ name, file }) => ({ key: prefix + name, file })));
   const chosen = (/** @type {{ target: HTMLInputElement }} */ { target }) => {
     add([...(target.files ?? [])].map((file) => ({ name: file.webkitRelativePath || file.name, file })));
     target.value = "";
-  };
-  const drop = (/** @type {DragEvent} */ event) => {
-    event.preventDefault();
-    setOver(false);
-    if (event.dataTransfer) droppedFiles(event.dataTransfer).then(add, tellError);
-  };
-  const over = (/** @type {DragEvent} */ event) => {
-    event.preventDefault();
-    setOver(true);
-  };
-  const left = (/** @type {DragEvent} */ event) => {
-    const into = /** @type {Node | null} */ (event.relatedTarget);
-    if (!into || !(/** @type {Node} */ (event.currentTarget).contains(into))) setOver(false);
   };
   const view = (/** @type {string} */ show) => link("buckets", `${bucket}/${prefix}`, { show });
   const showsDeleted = query.show === "deleted";
@@ -83,12 +76,12 @@ export function Folder({ bucket, prefix, query, session }) {
   };
   const body = () => {
     if (!rights.data) return html`<${LoadStatus} of=${rights} />`;
-    if (showsDeleted) return html`<${Deleted} bucket=${bucket} prefix=${prefix} mayRestore=${may("DeleteObjectVersion")} />`;
+    if (showsDeleted) return html`<${Deleted} bucket=${bucket} prefix=${prefix} object=${query.object} can=${can} session=${session} />`;
     return html`<${Contents} bucket=${bucket} prefix=${prefix} object=${query.object} can=${can} session=${session} unlisted=${unlisted()}>
       <${Empty} title="No objects yet" icon="folder">${mayWrite ? invitation : html`<p>You do not have permission to upload to this folder.</p>`}<//>
     <//>`;
   };
-  return html`<div class=${query.object ? "folder beside" : "folder"} onDragOver=${mayWrite && over} onDragLeave=${left} onDrop=${mayWrite && drop}>
+  return html`<div class=${query.object ? "folder beside" : "folder"}>
     <header class="head">
       <${Crumbs} bucket=${bucket} prefix=${prefix} query=${showsDeleted ? { show: "deleted" } : {}} />
       <div class="actions">
@@ -113,7 +106,7 @@ export function Folder({ bucket, prefix, query, session }) {
       </div>
     </header>
     ${body()}
-    ${isOver && html`<div class="drop"><${Icon} name="upload" />Drop to upload to ${visible(prefix) || bucket}</div>`}
+    ${rights.data && html`<${DropZone} destination=${prefix || bucket} add=${mayWrite && add} />`}
     ${creates && html`<${NewFolder} bucket=${bucket} prefix=${prefix} close=${() => setCreates(false)} />`}
     ${measures && html`<${FolderSize} bucket=${bucket} prefix=${prefix} may=${may} close=${() => setMeasures(false)} />`}
   </div>`;

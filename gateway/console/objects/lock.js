@@ -4,8 +4,8 @@ import { html, useState } from "../vendor/htm-preact.js";
 import { Form } from "../lib/dialogs.js";
 import { Checkbox, Optional, SelectField, TextField } from "../lib/fields.js";
 import { exactTime, localInputTime } from "../lib/format.js";
-import { checksum, s3, versionQuery } from "../lib/s3.js";
-import { Failure, Properties, Switch, useLoad, useWork } from "../lib/ui.js";
+import { checksum, isConfigured, readHead, s3, versionQuery } from "../lib/s3.js";
+import { Failure, Properties, Switch, Warning, useLoad, useWork } from "../lib/ui.js";
 import { readConfiguration } from "../settings/configuration.js";
 import { ComplianceWarning, OBJECT_LOCK, RETENTION_MODES } from "../settings/object-lock.js";
 
@@ -16,6 +16,21 @@ export function lockState(head) {
   const until = head["x-amz-object-lock-retain-until-date"];
   const isRetained = Date.parse(until) > Date.now();
   return { mode: isRetained ? head["x-amz-object-lock-mode"] : "", until: isRetained ? until : "", isHeld: head["x-amz-object-lock-legal-hold"] === "ON" };
+}
+
+/**
+ * Says that Object Lock protects what is about to be deleted, or that it may. The children say what follows from that.
+ *
+ * @param {{ bucket: string, items: import("./selection.js").Item[], version?: string, children: string }} props
+ */
+export function LockWarning({ bucket, items, version, children }) {
+  const { data } = useLoad(async () => {
+    if (items.length > 1 || items[0].folder) return (await isConfigured(bucket, "object-lock", "ObjectLockEnabled")) && "This bucket has Object Lock, so some objects may be locked.";
+    const { until, isHeld } = lockState(await readHead(bucket, items[0].key, version));
+    const locks = [isHeld && "a legal hold", until && `retention until ${exactTime(until)}`].filter(Boolean);
+    return locks.length > 0 && `This object is locked by ${locks.join(" and ")}.`;
+  }, []);
+  return html`<${Warning}>${data && `${data} ${children}`}<//>`;
 }
 
 /**

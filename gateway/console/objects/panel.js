@@ -4,9 +4,10 @@ import { html, useEffect, useState } from "../vendor/htm-preact.js";
 import { baseName, bytes, duration, exactTime, visible, withoutTenant } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { link } from "../lib/route.js";
-import { downloadObject, readHead, sign, versionQuery } from "../lib/s3.js";
+import { readHead, sign, versionQuery } from "../lib/s3.js";
 import { Failure, Loading, Menu, PanelHeader, Properties, Tag, useLoad, useWork } from "../lib/ui.js";
 import { whenUploaded } from "../lib/uploads.js";
+import { downloadObject } from "./download.js";
 import { ObjectLock } from "./lock.js";
 import { Metadata } from "./metadata.js";
 import { Preview } from "./preview.js";
@@ -33,11 +34,12 @@ function Facts({ head }) {
 }
 
 /**
- * @param {{ bucket: string, name: string, can: string[], session: import("../lib/api.js").Session, listing: import("./listing.js").Listing, close: () => void, show: (key: string) => void, act: (dialog: string) => void }} props
- *   `show` opens another object's panel. `act` opens one of the folder's dialogs for this object
+ * @param {{ bucket: string, name: string, lastVersion?: string, can: string[], session: import("../lib/api.js").Session, listing: import("./listing.js").Listing, close: () => void, show: (key: string) => void, act: (dialog: string, version?: string) => void }} props
+ *   `lastVersion` is set for a deleted object. `show` opens another object's panel. `act` opens one of the folder's dialogs for this object
  */
-export function ObjectPanel({ bucket, name, can, session, listing, close, show, act }) {
-  const [version, setVersion] = useState(/** @type {string | undefined} */ (undefined));
+export function ObjectPanel({ bucket, name, lastVersion, can, session, listing, close, show, act }) {
+  const [chosen, setVersion] = useState(/** @type {string | undefined} */ (undefined));
+  const version = chosen ?? lastVersion;
   const [dialog, setDialog] = useState("");
   const [revision, setRevision] = useState(0);
   const { data: head, error, reload } = useLoad(() => readHead(bucket, name, version), [bucket, name, version, revision]);
@@ -48,6 +50,7 @@ export function ObjectPanel({ bucket, name, can, session, listing, close, show, 
   };
   useEffect(() => whenUploaded((of, key) => of === bucket && key === name && refresh()), []);
   const [mayWrite, mayDelete] = [can.includes("s3:PutObject"), can.includes("s3:DeleteObject")];
+  const mayRestore = lastVersion !== undefined && can.includes("s3:DeleteObjectVersion");
   const [, run] = useWork();
   useEffect(() => {
     const escape = (/** @type {KeyboardEvent} */ event) => {
@@ -76,7 +79,7 @@ export function ObjectPanel({ bucket, name, can, session, listing, close, show, 
     <//>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!head && !error && html`<${Loading} />`}
     ${head &&
-    html`${version && html`<p><${Tag} text="Noncurrent version" /></p>`}
+    html`${version && html`<p><${Tag} text=${lastVersion ? "Deleted object" : "Noncurrent version"} /></p>`}
       ${dialog !== "viewer" && html`<${Preview} key=${head.etag} bucket=${bucket} name=${name} version=${version} head=${head} />`}
       <div class="actions">
         <button class="button primary" onClick=${download}><${Icon} name="download" />Download</button>
@@ -85,6 +88,8 @@ export function ObjectPanel({ bucket, name, can, session, listing, close, show, 
           label="Actions"
           items=${[
             ["Open in new tab", open],
+            mayRestore && ["Restore", () => act("restore")],
+            mayRestore && ["Permanently delete", () => act("purge", lastVersion)],
             !version && ["Copy", () => act("copy")],
             !version && mayDelete && ["Move", () => act("move")],
             !version && mayDelete && mayWrite && ["Rename", () => act("rename")],

@@ -2,7 +2,7 @@
 
 import { html, useRef, useState } from "../vendor/htm-preact.js";
 import { bytes, visible } from "../lib/format.js";
-import { readStart, sign, versionQuery } from "../lib/s3.js";
+import { readDecodedStart, readStart, sign, versionQuery } from "../lib/s3.js";
 import { useLoad } from "../lib/ui.js";
 import { decodeText } from "./encoding.js";
 
@@ -39,9 +39,15 @@ function kindOf(key, type) {
 export function Preview({ bucket, name, version, head, fallback = null }) {
   const [type, size] = [head["content-type"] ?? "", Number(head["content-length"] ?? 0)];
   const kind = size === 0 ? "other" : kindOf(name, type);
+  const [isTruncated, setTruncated] = useState(false);
   const load = async () => {
     if (kind === "other") return "";
-    if (kind === "text") return decodeText(await readStart(bucket, name, version, TEXT_BYTES), type, size > TEXT_BYTES);
+    if (kind === "text") {
+      const decoded = "content-encoding" in head && (await readDecodedStart(bucket, name, version, TEXT_BYTES + 1));
+      const start = decoded || (await readStart(bucket, name, version, TEXT_BYTES + 1));
+      setTruncated(start.length > TEXT_BYTES);
+      return decodeText(start.subarray(0, TEXT_BYTES), type, start.length > TEXT_BYTES);
+    }
     return sign({ bucket, key: name, query: { ...versionQuery(version), ...(kind === "pdf" && AS_PDF) } });
   };
   const { data, error, reload } = useLoad(load, [bucket, name, version, kind]);
@@ -54,7 +60,7 @@ export function Preview({ bucket, name, version, head, fallback = null }) {
   if (kind === "image") return html`<div class="preview"><img src=${data} alt="" onError=${failed} /></div>`;
   if (kind === "video" || kind === "audio") return html`<div class="preview"><${Player} kind=${kind} url=${data} renew=${reload} failed=${failed} /></div>`;
   const isUnreadable = data.includes("\ufffd") || data.includes("\0");
-  return html`<pre class="preview" tabindex="0">${data}</pre>${isUnreadable && html`<p class="soft">${OTHER_ENCODING}</p>`}${size > TEXT_BYTES && html`<p class="soft">Showing the first ${bytes(TEXT_BYTES)}.</p>`}`;
+  return html`<pre class="preview" tabindex="0">${data}</pre>${isUnreadable && html`<p class="soft">${OTHER_ENCODING}</p>`}${isTruncated && html`<p class="soft">Showing the first ${bytes(TEXT_BYTES)}.</p>`}`;
 }
 
 /**

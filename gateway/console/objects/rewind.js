@@ -6,15 +6,16 @@ import { html, useLayoutEffect, useRef, useState } from "../vendor/htm-preact.js
 import { ask, path } from "../lib/api.js";
 import { Confirm } from "../lib/dialogs.js";
 import { TextField } from "../lib/fields.js";
-import { baseName, bytes, counted, exactTime, localInputTime, number, visible } from "../lib/format.js";
+import { baseName, bytes, counted, localInputTime, number, preciseTime, visible } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { go, link } from "../lib/route.js";
-import { downloadObject, readVersioning } from "../lib/s3.js";
+import { readVersioning } from "../lib/s3.js";
 import { readSnapshots, snapshotUrl } from "../lib/snapshots.js";
 import { Empty, Failure, LoadStatus, Tabs, Tag, tellError, useLoad, useUnmountSignal } from "../lib/ui.js";
 import { Crumbs } from "./crumbs.js";
-import { useListing } from "./listing.js";
+import { downloadObject } from "./download.js";
 import { useRewindJob, useRewindPreview } from "./rewind-job.js";
+import { SubfolderStatus, useFolderListing } from "./subfolders.js";
 import { EntryTable } from "./table.js";
 
 /** @typedef {import("../lib/s3.js").Entry} Entry */
@@ -27,7 +28,7 @@ const PRESETS = { "10 minutes ago": 600, "1 hour ago": 3600, "1 day ago": 86400 
 
 /** @param {Job["to"]} at */
 function describe(at) {
-  return typeof at === "string" ? exactTime(at) : `snapshot "${at.name}"`;
+  return typeof at === "string" ? preciseTime(at) : `snapshot "${at.name}"`;
 }
 
 /** The query of this page. @param {Job["to"]} at */
@@ -38,7 +39,7 @@ function pageQuery(at) {
 /** @param {Target} props */
 function PastFolder({ bucket, prefix, at }) {
   const url = typeof at === "string" ? path`/admin/v1/buckets/${bucket}/snapshot?at=${at}` : snapshotUrl(bucket, at, "objects");
-  const listing = useListing(async (after, signal) => {
+  const listing = useFolderListing(async (after, signal) => {
     const page = await ask("GET", url + path`&prefix=${prefix}` + (after ? path`&after=${after}` : ""), undefined, signal);
     const folders = page.folders.map((/** @type {string} */ key) => ({ key, folder: true, size: 0, modified: "" }));
     const objects = page.objects.map((/** @type {any} */ object) => ({ ...object, folder: false, version: object.version_id }));
@@ -47,7 +48,7 @@ function PastFolder({ bucket, prefix, at }) {
   const href = (/** @type {Entry} */ { key, folder }) => folder && link("buckets", `${bucket}/${key}`, pageQuery(at));
   const action = (/** @type {Entry} */ { key, folder, version }) =>
     !folder && html`<button class="quiet" aria-label=${`Download ${visible(baseName(key))}`} onClick=${() => downloadObject(bucket, key, version).catch(tellError)}><${Icon} name="download" /></button>`;
-  return html`<${EntryTable} label=${`Objects as of ${describe(at)}`} listing=${listing} prefix=${prefix} href=${href} action=${action}>
+  return html`<${SubfolderStatus} listing=${listing} /><${EntryTable} label=${`Objects as of ${describe(at)}`} listing=${listing} prefix=${prefix} href=${href} action=${action}>
     <${Empty} title="No objects at that time" icon="rewind"><p>The folder was empty${typeof at === "string" && ", or its versions from that time have been permanently deleted"}.</p><//>
   <//>`;
 }
@@ -103,7 +104,7 @@ function JobStatus({ restore, job, prefix, undo }) {
   return html`<section class="card" aria-label="Last restore">
     <h2>Restore ${state}</h2>
     <p role="status">${number(job.restored)} restored, ${number(job.deleted)} deleted, ${number(job.unchanged)} unchanged${job.skipped > 0 && `, ${number(job.skipped)} skipped`}</p>
-    <p class="soft">Point in time: ${describe(job.to)}. ${job.started && `Started: ${exactTime(job.started)}.`} ${isRunning && "Leaving this page pauses the restore."}</p>
+    <p class="soft">Point in time: ${describe(job.to)}. ${job.started && `Started: ${preciseTime(job.started)}.`} ${isRunning && "Leaving this page pauses the restore."}</p>
     ${error && html`<${Failure} error=${error} />`}
     <${ChangeTable} changes=${job.changes} total=${job.skipped} prefix=${prefix} />
     <div class="actions">
@@ -120,11 +121,11 @@ function TimeForm({ at, choose }) {
   const submit = (/** @type {any} */ event) => {
     event.preventDefault();
     const { value } = event.target.elements.at;
-    // The input has no milliseconds, which the time of an undo needs.
-    if (localInputTime(value) !== localInputTime(at)) choose(new Date(value).toISOString());
+    // When clocks go back, the same local time occurs twice.
+    if (localInputTime(value, true) !== localInputTime(at, true)) choose(new Date(value).toISOString());
   };
   return html`<form class="tools moment" ref=${form} onSubmit=${submit}>
-    <${TextField} label=${`Point in time (${Intl.DateTimeFormat().resolvedOptions().timeZone})`} name="at" type="datetime-local" step="1" value=${localInputTime(at)} required />
+    <${TextField} label=${`Point in time (${Intl.DateTimeFormat().resolvedOptions().timeZone})`} name="at" type="datetime-local" step="0.001" value=${localInputTime(at, true)} required />
     <button class="button">Show</button>
     ${Object.entries(PRESETS).map(([words, seconds]) => html`<button key=${words} type="button" class="plain" onClick=${() => choose(new Date(Date.now() - seconds * 1000).toISOString())}>${words}</button>`)}
   </form>`;
@@ -153,7 +154,7 @@ export function Rewind({ bucket, prefix, query, session }) {
     }
     if (query.snapshot && !listed.data) return html`<${LoadStatus} of=${listed} />`;
     if (query.snapshot && !snapshot) return html`<${Empty} title="Snapshot not found" icon="rewind"><p>It may have been deleted.</p><//>`;
-    return html`${snapshot ? html`<p>Created: ${exactTime(snapshot.created)}</p>` : html`<${TimeForm} at=${at} choose=${(/** @type {string} */ chosen) => go(view({ at: chosen }))} />`}
+    return html`${snapshot ? html`<p>Created: ${preciseTime(snapshot.created)}</p>` : html`<${TimeForm} at=${at} choose=${(/** @type {string} */ chosen) => go(view({ at: chosen }))} />`}
       ${at && html`<${Tabs} label="View" tabs=${[["browse", "Browse"], ["changes", "Preview and restore"]]} open=${tab} choose=${(/** @type {string} */ chosen) => go(view({ tab: chosen }))} />`}
       ${at && tab === "browse" && html`<${PastFolder} ...${target} />`}
       ${at && tab === "changes" && html`<${ChangePreview} key=${snapshot?.id ?? at} ...${target} start=${access.data.mayWrite && restore.start} />`}`;

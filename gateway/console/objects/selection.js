@@ -8,7 +8,7 @@ import { Icon } from "../lib/icons.js";
 import { listObjects } from "../lib/s3.js";
 
 /** @typedef {import("../lib/s3.js").Entry} Entry */
-/** @typedef {Pick<Entry, "key" | "folder">} Item an object, or a folder with everything in it */
+/** @typedef {Pick<Entry, "key" | "folder" | "version">} Item an object, or a folder with everything in it */
 /** @typedef {ReturnType<typeof useSelection>} Selection */
 
 /**

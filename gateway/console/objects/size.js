@@ -8,7 +8,8 @@ import { html, useLayoutEffect, useRef, useState } from "../vendor/htm-preact.js
 import { Refused } from "../lib/api.js";
 import { Confirm, Dialog } from "../lib/dialogs.js";
 import { Checkbox } from "../lib/fields.js";
-import { bytes, counted, exactTime } from "../lib/format.js";
+import { bytes, counted, exactTime, visible } from "../lib/format.js";
+import { link } from "../lib/route.js";
 import { hasDotSegment, listObjects, listUploads, listVersions, s3, uploadSize } from "../lib/s3.js";
 import { Failure, Properties, tell, useUnmountSignal } from "../lib/ui.js";
 
@@ -17,6 +18,9 @@ import { Failure, Properties, tell, useUnmountSignal } from "../lib/ui.js";
 
 const DAY_MS = 86_400_000;
 const AT_ONCE = 4;
+const SHOWN_SUBFOLDERS = 8;
+/** Far more than are shown, because incomplete uploads are added last. */
+const KEPT_SUBFOLDERS = 1000;
 
 function emptyTotals() {
   return {
@@ -24,7 +28,14 @@ function emptyTotals() {
     noncurrent: { count: 0, size: 0, markers: 0 },
     /** `newest` is when the last one began, and `recent` counts those that began after `dayAgo`. */
     uploads: { count: 0, size: 0, unmeasured: 0, newest: 0, recent: 0, dayAgo: Date.now() - DAY_MS },
+    /** @type {Map<string, number>} the bytes in each subfolder */
+    subfolders: new Map(),
   };
+}
+
+/** @param {Totals["subfolders"]} subfolders */
+function largestFirst(subfolders) {
+  return [...subfolders].sort(([, one], [, other]) => other - one);
 }
 
 /**
@@ -57,36 +68,40 @@ async function forEachUpload({ bucket, prefix }, signal, visit) {
  * @param {() => void} progress
  * @param {AbortSignal} signal
  */
-async function measure(folder, { current, noncurrent, uploads }, progress, signal) {
+async function measure(folder, { current, noncurrent, uploads, subfolders }, progress, signal) {
   const { bucket, prefix, may } = folder;
-  const add = (/** @type {{ count: number, size: number }} */ total, /** @type {number} */ size) => {
+  const add = (/** @type {{ count: number, size: number }} */ total, /** @type {string} */ key, /** @type {number} */ size) => {
     total.count += 1;
     total.size += size;
+    const name = key.slice(prefix.length, key.indexOf("/", prefix.length) + 1);
+    if (!name) return;
+    if (subfolders.size > 2 * KEPT_SUBFOLDERS && !subfolders.has(name)) for (const [small] of largestFirst(subfolders).slice(KEPT_SUBFOLDERS)) subfolders.delete(small);
+    subfolders.set(name, (subfolders.get(name) ?? 0) + size);
   };
   if (may("ListBucketVersions")) {
     for await (const { versions } of pages((after) => listVersions(bucket, { prefix, after, signal }))) {
-      for (const { marker, latest, size } of versions) {
+      for (const { key, marker, latest, size } of versions) {
         if (marker) noncurrent.markers += 1;
-        else add(latest ? current : noncurrent, size);
+        else add(latest ? current : noncurrent, key, size);
       }
       progress();
     }
   } else {
     for await (const { entries } of pages((after) => listObjects(bucket, { prefix, after, folders: false, signal }))) {
-      for (const { size } of entries) add(current, size);
+      for (const { key, size } of entries) add(current, key, size);
       progress();
     }
   }
   if (!may("ListBucketMultipartUploads")) return;
   await forEachUpload(folder, signal, async (upload) => {
     try {
-      add(uploads, await uploadSize(bucket, upload, signal));
+      add(uploads, upload.key, await uploadSize(bucket, upload, signal));
     } catch (error) {
       // It has been completed or aborted since it was listed.
       if (error instanceof Refused && error.code === "NoSuchUpload") return;
       if (!hasDotSegment(upload.key) && !(error instanceof Refused && error.code === "AccessDenied")) throw error;
       uploads.unmeasured += 1;
-      add(uploads, 0);
+      add(uploads, upload.key, 0);
     }
     uploads.newest = Math.max(uploads.newest, upload.began);
     if (upload.began > uploads.dayAgo) uploads.recent += 1;
@@ -123,6 +138,17 @@ function AbortUploads({ uploads, close, ...folder }) {
     ${hasBoth && html`<${Checkbox} name="keep" label=${`Keep the ${counted(uploads.recent, "upload")} of the last 24 hours`} checked onChange=${(/** @type {any} */ event) => setKeepsRecent(event.target.checked)} />`}
     ${count > 0 && html`<p role="status">${counted(count, "upload")} aborted so far</p>`}
   <//>`;
+}
+
+/** @param {Folder & { subfolders: Totals["subfolders"] }} props */
+function LargestSubfolders({ bucket, prefix, subfolders }) {
+  if (subfolders.size === 0) return null;
+  const row = (/** @type {[string, number]} */ [name, size]) =>
+    html`<tr key=${name}><th scope="row"><a href=${link("buckets", `${bucket}/${prefix}${name}`)}>${visible(name)}</a></th><td class="number">${bytes(size)}</td></tr>`;
+  return html`<table class="list wrapping">
+    <thead><tr><th>Largest subfolders</th><th class="number">Total</th></tr></thead>
+    <tbody>${largestFirst(subfolders).slice(0, SHOWN_SUBFOLDERS).map(row)}</tbody>
+  </table>`;
 }
 
 /** @param {Folder & { close: () => void }} props */
@@ -165,6 +191,7 @@ export function FolderSize({ close, ...folder }) {
     <p class="soft" role="status">${status}</p>
     ${state instanceof Error && html`<${Failure} error=${state} />`}
     <${Properties} items=${items} />
+    <${LargestSubfolders} ...${folder} subfolders=${totals.subfolders} />
     <footer>
       ${state === "done" && uploads.count > 0 && folder.may("AbortMultipartUpload") && html`<button class="button danger aside" onClick=${() => setAborts(true)}>Abort uploads</button>`}
       <button class="button" onClick=${state === "running" ? () => end("stopped") : start}>${state === "running" ? "Stop" : "Count again"}</button>

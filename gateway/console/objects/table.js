@@ -1,7 +1,7 @@
 // A table of objects and folders. Only the visible rows are rendered, and more are loaded as the user scrolls.
 
 import { html, useLayoutEffect, useRef, useState } from "../vendor/htm-preact.js";
-import { bytes, exactTime, time, visible } from "../lib/format.js";
+import { bytes, preciseTime, time, visible } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { Failure, Loading, ShortName } from "../lib/ui.js";
 
@@ -34,7 +34,7 @@ const LOOKAHEAD = 100;
  * Returns the range of rows to render.
  *
  * @param {number} count
- * @returns {[import("../vendor/htm-preact.js").MutableRef<HTMLElement | null>, number, number]}
+ * @returns {[import("../vendor/htm-preact.js").RefObject<HTMLElement | null>, number, number]}
  */
 function useVisibleRows(count) {
   const own = useRef(/** @type {HTMLElement | null} */ (null));
@@ -79,9 +79,9 @@ function Row({ entry, at, prefix, href, action, selection, openKey }) {
     html`<span role="cell" class="pick">
       <input type="checkbox" aria-label=${`Select ${name}`} checked=${isSelected} onClick=${(/** @type {MouseEvent} */ event) => selection.toggle(at, event.shiftKey)} />
     </span>`}
-    <span role="rowheader" class="first" aria-label=${name}>${to ? html`<a class="row" href=${to} aria-label=${name} aria-current=${isOpen ? "true" : undefined}>${content}</a>` : html`<span class="row">${content}</span>`}</span>
+    <span role="rowheader" class="first">${to ? html`<a class="row" href=${to} aria-current=${isOpen ? "true" : undefined}>${content}</a>` : html`<span class="row">${content}</span>`}</span>
     <span role="cell" class="number">${entry.folder ? "" : bytes(entry.size)}</span>
-    <span role="cell" class="number wide soft" title=${entry.folder ? "" : exactTime(entry.modified)}>${entry.folder ? "" : time(entry.modified)}</span>
+    <span role="cell" class="number wide soft" title=${entry.folder ? "" : preciseTime(entry.modified)}>${entry.folder ? "" : time(entry.modified)}</span>
     ${action && html`<span role="cell" class="last">${action(entry)}</span>`}
   </div>`;
 }

@@ -3,11 +3,11 @@
 // Elsewhere: the requests and their guarantees (`copy`).
 
 import { html, useLayoutEffect, useState } from "../vendor/htm-preact.js";
-import { Dialog, Form } from "../lib/dialogs.js";
+import { Confirm, Dialog, Form } from "../lib/dialogs.js";
 import { TextField } from "../lib/fields.js";
 import { baseName, counted, number, parentFolder, visible } from "../lib/format.js";
 import { tell, tellError, useUnloadWarning, useUnmountSignal } from "../lib/ui.js";
-import { checkPlan, destinationKey, runPlan } from "./copy.js";
+import { checkPlan, destinationKey, findMerge, runPlan } from "./copy.js";
 import { FolderPicker, splitLocation } from "./picker.js";
 import { describeItems } from "./selection.js";
 
@@ -78,6 +78,7 @@ function Progress({ title, verb, plan, close, done }) {
 /** @param {{ kind: keyof typeof WORDS, bucket: string, prefix: string, items: import("./selection.js").Item[], close: () => void, done: () => void }} props */
 export function Transfer({ kind, bucket, prefix, items, close, done }) {
   const [plan, setPlan] = useState(/** @type {Plan | undefined} */ (undefined));
+  const [merge, setMerge] = useState(/** @type {{ plan: Plan, into: string } | undefined} */ (undefined));
   const [action, verb] = WORDS[kind];
   const title = `${action} ${describeItems(bucket, prefix, items)}`;
   const [{ key, folder }] = items;
@@ -94,11 +95,18 @@ export function Transfer({ kind, bucket, prefix, items, close, done }) {
   const send = async ({ name, destination }) => {
     const next = { bucket, items, move: kind !== "copy", ...(kind === "rename" ? renaming(name) : relocation(destination)) };
     checkPlan(next);
-    setPlan(next);
+    // The contents of the whole folder go into the folder that the user has just chosen.
+    const into = key !== prefix && (await findMerge(next));
+    if (into) setMerge({ plan: next, into });
+    else setPlan(next);
   };
   if (plan) return html`<${Progress} title=${title} verb=${verb} plan=${plan} close=${close} done=${done} />`;
   return html`<${Form} title=${title} action=${action} close=${close} send=${send}>
     ${kind === "rename" ? html`<${TextField} label="New name" name="name" value=${baseName(key)} required autofocus />` : html`<${FolderPicker} start=${`${bucket}/${prefix}`} />`}
     <p class="soft">Metadata and tags are kept. So is encryption, unless the destination is another bucket with its own default. Older versions, ACLs, TTLs, retention and legal holds are not carried over.</p>
-  <//>`;
+  <//>
+  ${merge &&
+  html`<${Confirm} title="Merge with the existing folder?" action="Merge" close=${() => setMerge(undefined)} work=${async () => setPlan(merge.plan)}>
+    <p>The folder <b class="plain">${visible(merge.into)}</b> already exists. After merging, its objects and the new ones are in one folder. You are asked before an object is replaced.</p>
+  <//>`}`;
 }

@@ -2,12 +2,13 @@
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { Confirm } from "../lib/dialogs.js";
-import { bytes, exactTime, time } from "../lib/format.js";
+import { bytes, preciseTime, time } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { deleteObjects, listVersions, readHead, readVersioning } from "../lib/s3.js";
 import { Failure, tell, useWork } from "../lib/ui.js";
 import { copyObject } from "./copy.js";
 import { useListing } from "./listing.js";
+import { LockWarning } from "./lock.js";
 
 /** @typedef {import("../lib/s3.js").Version} Version */
 
@@ -51,15 +52,15 @@ export function Versions({ bucket, name, can, shown, show, changed }) {
       ${data.map((version) => {
         const isShown = (shown ?? data.find(({ latest }) => latest)?.id) === version.id;
         return html`<li key=${version.id} class=${isShown ? "shown" : ""}>
-          <button class="row" disabled=${version.marker} onClick=${() => show(version.latest ? undefined : version.id)} title=${exactTime(version.modified)}>
-            <span>${exactTime(version.modified)}</span><small>${version.marker ? "Delete marker" : bytes(version.size)}${version.latest ? " · current version" : ""}</small>
+          <button class="row" disabled=${version.marker} onClick=${() => show(version.latest ? undefined : version.id)} title=${preciseTime(version.modified)}>
+            <span>${preciseTime(version.modified)}</span><small>${version.marker ? "Delete marker" : bytes(version.size)}${version.latest ? " · current version" : ""}</small>
           </button>
           ${!version.latest &&
           !version.marker &&
           can.includes("s3:PutObject") &&
           html`<button class="button" disabled=${busy} onClick=${() => restoreIfSafe(version)}>Restore</button>`}
           ${can.includes("s3:DeleteObjectVersion") &&
-          html`<button class="quiet" aria-label=${`Permanently delete the version from ${exactTime(version.modified)}`} onClick=${() => setDoomed(version)}><${Icon} name="trash" /></button>`}
+          html`<button class="quiet" aria-label=${`Permanently delete the version from ${preciseTime(version.modified)}`} onClick=${() => setDoomed(version)}><${Icon} name="trash" /></button>`}
         </li>`;
       })}
     </ul>
@@ -70,7 +71,8 @@ export function Versions({ bucket, name, can, shown, show, changed }) {
     <//>`}
     ${doomed &&
     html`<${Confirm} title="Permanently delete this version?" action="Permanently delete" close=${() => setDoomed(undefined)} work=${remove}>
-      <p>The version from ${exactTime(doomed.modified)} will be deleted. This cannot be undone.</p>
+      <p>The version from ${preciseTime(doomed.modified)} will be deleted. This cannot be undone. ${doomed.latest && "The version before it becomes the current one."}</p>
+      ${!doomed.marker && html`<${LockWarning} bucket=${bucket} items=${[{ key: name, folder: false }]} version=${doomed.id}>The version cannot be deleted until that ends.<//>`}
     <//>`}
   </section>`;
 }

@@ -48,7 +48,7 @@ export function Viewer({ bucket, first, version, listing, close }) {
   // Unlike a disabled button, this one keeps the focus at the end of the list.
   const step = (/** @type {string} */ label, /** @type {typeof next} */ to) => html`<button class="button" aria-disabled=${!to} onClick=${() => to && setName(to.key)}>${label}</button>`;
   return html`<${Dialog} title=${baseName(name)} full close=${() => close(name)}>
-    <${Stage} key=${name} bucket=${bucket} name=${name} version=${name === first ? version : undefined} />
+    <${Stage} key=${name} bucket=${bucket} name=${name} version=${name === first ? version : objects[at]?.version} />
     ${listing.error && html`<${Failure} error=${listing.error} retry=${listing.resume} />`}
     <footer>
       ${step("Previous", previous)}

@@ -18,7 +18,7 @@ export const button = (name, scope = page) => scope.getByRole("button", { name, 
 export const region = (name) => page.getByRole("region", { name });
 export const sees = (text, scope = page) => scope.getByText(text).first().waitFor();
 /** The value of a `datetime-local` input in the page's time zone. */
-export const localTime = (ms) => new Date(ms + 5.5 * 3600_000).toISOString().slice(0, 19).replace(/:00$/, "");
+export const localTime = (ms) => new Date(ms + 5.5 * 3600_000).toISOString().slice(0, 23).replace(/(:00)?\.000$|0+$/, "");
 
 /** Opens a page in its initial state. */
 export async function visit(route) {
