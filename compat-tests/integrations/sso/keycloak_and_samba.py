@@ -62,6 +62,8 @@ def keycloak(node: Machine, provider: Machine, *_: Machine) -> None:
     ]
     node.write("realm.json", json.dumps({"realm": "corp", "enabled": True, "groups": [{"name": "engineers"}, {"name": "sales"}], "users": users}))
     node.run("kcadm.sh create realms -f realm.json --no-config --server http://localhost:8080 --realm master --user admin")
+    # The realm advertises this scope, but the recipe's client will lack it.
+    node.run("kcadm.sh create client-scopes -r corp -s name=groups -s protocol=openid-connect --no-config --server http://localhost:8080 --realm master --user admin")
 
     node.start("SSL_CERT_FILE=ca.crt minikv server")
     node.values = {"https://storage.example.org": "http://localhost", "id.example.org": "127.0.0.1:8443"}

@@ -6,8 +6,8 @@ use minikv_model::auth::canonical::query_pairs;
 use serde_json::{Value, json};
 
 use super::assert_error;
-use super::issuer::Issuer;
-use crate::groups::{cli, create_key, may_write};
+use super::issuer::{DISCOVERY, Issuer};
+use crate::groups::{cli, create_key, may_write, rejected};
 use crate::process::signed::Key;
 use crate::process::{Server, http};
 
@@ -24,6 +24,14 @@ pub fn post(server: &Server, path: &str, body: Value) -> Result<Value, String> {
     }
 }
 
+/// Returns the server's response, and the query of the provider's page.
+fn begin(server: &Server) -> Result<(Value, BTreeMap<String, String>), String> {
+    let begun = post(server, "corp/authorize", json!({}))?;
+    let query = begun["url"].as_str().unwrap().split_once('?').unwrap().1;
+    let query = query_pairs(query).unwrap().into_iter().collect();
+    Ok((begun, query))
+}
+
 /// Signs in with these changes to the ID token and to the provider's redirect.
 fn sign_in(
     server: &Server,
@@ -31,9 +39,7 @@ fn sign_in(
     mut claims: Value,
     mut response: Value,
 ) -> Result<Key, String> {
-    let begun = post(server, "corp/authorize", json!({}))?;
-    let query = begun["url"].as_str().unwrap().split_once('?').unwrap().1;
-    let query: BTreeMap<_, _> = query_pairs(query).unwrap().into_iter().collect();
+    let (begun, query) = begin(server)?;
     claims
         .as_object_mut()
         .unwrap()
@@ -100,6 +106,35 @@ fn response_for_another_sign_in_is_rejected_and_no_secret_is_logged() {
     for secret in ["secret-4711", "code-4711", "access-4711", &key.secret_key] {
         assert!(!output.contains(secret), "{secret}");
     }
+}
+
+#[test]
+fn advertised_scope_that_the_client_lacks_is_not_requested() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let (server, issuer) = (Server::start(dir, &[]), Issuer::start());
+    let mut discovery: Value = serde_json::from_str(&issuer.responses.lock()[DISCOVERY]).unwrap();
+    discovery["scopes_supported"] = json!(["openid", "profile", "email", "groups", "roles"]);
+    issuer.serve(DISCOVERY, discovery);
+    issuer.unassigned_scopes.lock().push("groups");
+    let requested = || begin(&server).unwrap().1["scope"].clone();
+
+    issuer.add(dir, "corp --policy-claim policy");
+    assert_eq!(requested(), "openid profile email");
+    let requests = issuer.requests.lock().len();
+    assert_eq!(requested(), "openid profile email");
+    assert_eq!(issuer.requests.lock().len(), requests);
+
+    issuer.unassigned_scopes.lock().push("email");
+    let response = json!({ "error": "invalid_scope" });
+    assert_error(sign_in(&server, &issuer, json!({}), response), "--scopes");
+    assert_eq!(requested(), "openid profile");
+
+    issuer.add(dir, "corp --policy-claim policy --scopes *");
+    assert_eq!(requested(), "openid profile roles");
+    issuer.add(dir, "corp --policy-claim policy --scopes groups");
+    assert_eq!(requested(), "openid groups");
+    rejected(dir, "idp test corp", "rejects the scopes");
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
+use minikv_model::auth::canonical::query_pairs;
 use parking_lot::Mutex;
 use rcgen::{KeyPair, PKCS_ED25519, SigningKey};
 use serde_json::{Value, json};
@@ -22,7 +23,23 @@ pub struct Issuer {
     key: KeyPair,
     /// Response bodies by path. Other paths fail with 503.
     pub responses: Arc<Mutex<BTreeMap<&'static str, String>>>,
+    /// Scopes that the discovery document may advertise, but that the client lacks.
+    pub unassigned_scopes: Arc<Mutex<Vec<&'static str>>>,
     pub requests: Arc<Mutex<Vec<String>>>,
+}
+
+/// Keycloak's response to an authorization request with `prompt=none`.
+fn redirect(query: &str, unassigned: &[&str]) -> String {
+    let query: BTreeMap<_, _> = query_pairs(query).unwrap().into_iter().collect();
+    let is_valid = !query["scope"]
+        .split(' ')
+        .any(|scope| unassigned.contains(&scope));
+    let error = if is_valid {
+        "login_required"
+    } else {
+        "invalid_scope"
+    };
+    format!("{}?error={error}", query["redirect_uri"])
 }
 
 impl Issuer {
@@ -40,11 +57,13 @@ impl Issuer {
             url,
             key: KeyPair::generate().unwrap(),
             responses: Arc::default(),
+            unassigned_scopes: Arc::default(),
             requests: Arc::default(),
         };
         issuer.serve(DISCOVERY, discovery);
         issuer.rotate_key();
         let (responses, requests) = (issuer.responses.clone(), issuer.requests.clone());
+        let unassigned = issuer.unassigned_scopes.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 let mut reader = BufReader::new(stream.unwrap());
@@ -59,16 +78,20 @@ impl Issuer {
                     .take(len)
                     .read_to_string(&mut request)
                     .unwrap();
-                let body = responses
-                    .lock()
-                    .get(request.split(' ').nth(1).unwrap())
-                    .cloned();
+                let path = request.split(' ').nth(1).unwrap();
+                let body = responses.lock().get(path).cloned();
+                let location = path
+                    .strip_prefix("/auth?")
+                    .map(|query| redirect(query, &unassigned.lock()));
                 requests.lock().push(request);
                 let (status, body) = body.map_or((503, String::new()), |body| (200, body));
+                let status = location.map_or(format!("{status} X"), |to| {
+                    format!("302 X\r\nlocation: {to}")
+                });
                 // The server hangs up on an oversized response.
                 let _ = write!(
                     reader.get_mut(),
-                    "HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}",
+                    "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}",
                     body.len()
                 );
             }

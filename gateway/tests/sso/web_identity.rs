@@ -64,6 +64,12 @@ fn invalid_token_is_rejected_with_its_cause_and_changes_nothing() {
             "InvalidIdentityToken",
         );
     }
+    for algorithm in ["ES512", "ES256K", "HS256"] {
+        assert_error(
+            assume(&server, "corp", &issuer.token_with(algorithm, json!({}))),
+            &format!("algorithm {algorithm} is not supported"),
+        );
+    }
     let forged = Issuer::start().token(json!({ "iss": issuer.url }));
     assert_error(assume(&server, "corp", &forged), "signature matches none");
     let valid = issuer.token(json!({}));
@@ -257,7 +263,17 @@ fn sign_in_follows_key_rotation_and_an_outage_spares_existing_sessions() {
         (
             "/keys",
             json!({ "keys": [{ "kty": "oct", "k": "AAAA" }] }).to_string(),
-            "no RSA, ECDSA or EdDSA",
+            "no usable signing key",
+        ),
+        (
+            "/keys",
+            json!({ "keys": [{ "kty": "EC", "crv": "P-521", "x": "AAAA", "y": "AAAA" }] }).to_string(),
+            "unsupported keys: EC P-521",
+        ),
+        (
+            "/keys",
+            json!({ "keys": [{ "kty": "RSA", "alg": "RS256", "n": "w".repeat(171), "e": "AQAB" }] }).to_string(),
+            "unsupported keys: RS256 RSA with 1024 bits",
         ),
         ("/keys", " ".repeat(2 << 20), "length limit"),
         (

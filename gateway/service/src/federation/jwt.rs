@@ -3,12 +3,17 @@
 //! Always true: a token is verified only with a public key from the provider's key set. `none`,
 //! shared secrets, and keys or key URLs in the token's own header are never used.
 
+use std::collections::BTreeSet;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{
     Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation, signature,
 };
 use minikv_base::env::clock;
+use minikv_model::auth::canonical::encode;
 use ring::signature::{self as algorithms, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::{Map, Value};
 
@@ -18,6 +23,8 @@ pub(super) type TokenClaims = Map<String, Value>;
 
 /// The tolerated difference between the provider's clock and ours.
 const LEEWAY_SECONDS: u64 = 60;
+const SUPPORTED: &str =
+    "the provider must sign with ES256, ES384, EdDSA (Ed25519), or RSA with 2048 to 8192 bits";
 
 struct RingVerifier(Algorithm, DecodingKey);
 
@@ -75,24 +82,81 @@ pub(super) struct VerifyingKey {
     key: DecodingKey,
 }
 
-/// The signing keys of a JWK set. A set may also hold encryption keys and unknown types.
-pub(super) fn signing_keys(set: &Value) -> Vec<VerifyingKey> {
-    let read = |jwk: &Value| {
+/// The signing keys of a JWK set. A set may also hold encryption keys.
+pub(super) struct KeySet {
+    pub usable: Vec<VerifyingKey>,
+    /// The kinds of the signing keys that ring cannot use.
+    unsupported: BTreeSet<String>,
+}
+
+impl KeySet {
+    pub fn parse(set: &Value) -> KeySet {
+        let (mut usable, mut unsupported) = (Vec::new(), BTreeSet::new());
+        for jwk in set["keys"].as_array().into_iter().flatten() {
+            if jwk.get("use").is_some_and(|usage| usage != "sig") {
+                continue;
+            }
+            match VerifyingKey::parse(jwk) {
+                Some(key) => usable.push(key),
+                None => _ = unsupported.insert(kind_of_key(jwk)),
+            }
+        }
+        KeySet {
+            usable,
+            unsupported,
+        }
+    }
+
+    /// Text to append to a message. Empty if all keys are usable.
+    pub fn unsupported_note(&self) -> String {
+        if self.unsupported.is_empty() {
+            return String::new();
+        }
+        let kinds = Vec::from_iter(self.unsupported.iter().map(String::as_str)).join(", ");
+        format!(" (ignoring unsupported keys: {kinds:.200}; {SUPPORTED})")
+    }
+}
+
+impl VerifyingKey {
+    fn parse(jwk: &Value) -> Option<VerifyingKey> {
         let key = DecodingKey::from_jwk(&serde_json::from_value(jwk.clone()).ok()?).ok()?;
-        let is_usable = key.family() != AlgorithmFamily::Hmac
-            && jwk.get("use").is_none_or(|usage| usage == "sig");
-        is_usable.then_some(VerifyingKey {
+        let is_usable = match key.family() {
+            AlgorithmFamily::Rsa => rsa_bits(jwk).is_some_and(|bits| (2048..=8192).contains(&bits)),
+            _ => matches!(jwk["crv"].as_str(), Some("P-256" | "P-384" | "Ed25519")),
+        };
+        (is_usable && key.family() != AlgorithmFamily::Hmac).then_some(VerifyingKey {
             id: jwk["kid"].as_str().map(str::to_owned),
             algorithm: jwk["alg"].as_str().map(str::parse).transpose().ok()?,
             key,
         })
-    };
-    set["keys"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(read)
-        .collect()
+    }
+}
+
+fn rsa_bits(jwk: &Value) -> Option<usize> {
+    let modulus = BASE64URL.decode(jwk["n"].as_str()?).ok()?;
+    Some(modulus.strip_prefix(&[0]).unwrap_or(&modulus).len() * 8)
+}
+
+/// For example, `ES512 EC P-521`.
+fn kind_of_key(jwk: &Value) -> String {
+    let names = ["alg", "kty", "crv"].map(|field| jwk[field].as_str().map(str::to_owned));
+    let size = rsa_bits(jwk).map(|bits| format!("with {bits} bits"));
+    Vec::from_iter(names.into_iter().flatten().chain(size)).join(" ")
+}
+
+/// Names an unsupported algorithm, which the library would report as a malformed token.
+pub(super) fn check_algorithm(token: &str) -> Result<(), SignInError> {
+    let header = BASE64URL.decode(token.split('.').next().unwrap_or_default());
+    let header: Value = serde_json::from_slice(&header.unwrap_or_default()).unwrap_or_default();
+    match header["alg"].as_str() {
+        Some(name) if name.parse::<Algorithm>().is_err() || name.starts_with("HS") => {
+            Err(SignInError::Invalid(format!(
+                "the token's algorithm {} is not supported; {SUPPORTED}",
+                encode(&format!("{name:.20}"), false)
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The library's messages can quote the token.
@@ -103,7 +167,7 @@ fn rejected(error: Error) -> SignInError {
         ErrorKind::MissingRequiredClaim(claim) | ErrorKind::InvalidClaimFormat(claim) => {
             format!("the token has no valid {claim} claim")
         }
-        _ => "the token is not a JWT with an RSA, ECDSA or EdDSA signature".to_owned(),
+        _ => "the token is not a signed JWT".to_owned(),
     })
 }
 
@@ -157,9 +221,6 @@ pub(super) fn validate(
     // This fails only if a provider is already installed.
     let _ = RING.install_default();
     let header = jsonwebtoken::decode_header(token).map_err(rejected)?;
-    if header.alg.family() == AlgorithmFamily::Hmac {
-        return Err(rejected(ErrorKind::InvalidAlgorithm.into()));
-    }
     let mut validation = Validation::new(header.alg);
     // The library would read the machine's clock.
     (validation.validate_exp, validation.validate_nbf) = (false, false);

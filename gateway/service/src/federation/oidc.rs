@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD as BASE64URL};
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::random;
 use minikv_config::Environment;
 use minikv_config::provider::{OidcSettings, ProviderSettings};
-use minikv_model::auth::canonical::encode;
+use minikv_model::auth::canonical::{encode, query_pairs};
 use parking_lot::Mutex;
 use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
-use super::jwt::{self, TokenClaims, VerifyingKey};
+use super::jwt::{self, KeySet, TokenClaims};
 use super::settings::{http_url, trusted};
 use super::{MAX_WAITING_SIGN_INS, SignInError, TIMEOUT, Verified, claims, received};
 use crate::outbound::client::{Connector, OutboundClient, whole};
@@ -36,6 +36,10 @@ use crate::tenancy::identity::rows;
 const METADATA_LIFETIME: Duration = Duration::from_secs(600);
 /// Forged tokens cause at most one refresh in this time.
 const REFRESH_PAUSE: Duration = Duration::from_secs(2);
+/// A server may be unable to reach the authorization endpoint, which only browsers need.
+const SCOPE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+const SCOPE_FIX: &str =
+    "allow the scopes for the client, or choose others with minikv idp add --scopes";
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// What a client keeps between the two steps of a sign-in. Deliberately does not implement `Debug`.
@@ -102,8 +106,15 @@ struct Discovery {
 
 struct ProviderMetadata {
     discovery: Discovery,
-    keys: Vec<VerifyingKey>,
+    keys: KeySet,
     fetched: Instant,
+}
+
+/// The scopes that the provider accepts. It checks them only if it knows the redirect URI.
+struct AcceptedScopes {
+    redirect_uri: String,
+    scopes: String,
+    checked: Instant,
 }
 
 type Fetched = Result<Arc<ProviderMetadata>, SignInError>;
@@ -115,6 +126,7 @@ pub(super) struct OidcClient {
     connector: Connector,
     slots: Semaphore,
     metadata: Mutex<Option<Arc<ProviderMetadata>>>,
+    accepted_scopes: Mutex<Option<AcceptedScopes>>,
     /// Locked during a refresh, so that concurrent sign-ins share it.
     last_refresh: tokio::sync::Mutex<Option<(Instant, Fetched)>>,
 }
@@ -158,11 +170,13 @@ impl OidcClient {
             },
             slots: Semaphore::new(MAX_WAITING_SIGN_INS),
             metadata: Mutex::default(),
+            accepted_scopes: Mutex::default(),
             last_refresh: tokio::sync::Mutex::default(),
         })
     }
 
-    /// Sends a GET, or a POST if there is a form. The body is `Null` if it is not JSON.
+    /// Sends a GET, or a POST if there is a form. The body is `Null` if it is not JSON. That of a
+    /// redirect is the query of its location.
     async fn request(
         &self,
         url: &str,
@@ -195,6 +209,13 @@ impl OidcClient {
                 .await
                 .map_err(|error| error.to_string())?
                 .into_parts();
+            if let Some(location) = head.headers.get(LOCATION)
+                && head.status.is_redirection()
+                && let Some((_, query)) = location.to_str().unwrap_or_default().split_once('?')
+            {
+                let fields = query_pairs(query).unwrap_or_default();
+                return Ok((head.status, Value::from_iter(fields)));
+            }
             let body = Limited::new(body, MAX_RESPONSE_BYTES)
                 .collect()
                 .await
@@ -239,11 +260,12 @@ impl OidcClient {
                 discovery.issuer
             )));
         }
-        let keys = jwt::signing_keys(&self.document(&discovery.jwks_uri).await?);
-        if keys.is_empty() {
+        let keys = KeySet::parse(&self.document(&discovery.jwks_uri).await?);
+        if keys.usable.is_empty() {
             return Err(SignInError::Provider(format!(
-                "{} has no RSA, ECDSA or EdDSA signing key",
-                discovery.jwks_uri
+                "{} has no usable signing key{}",
+                discovery.jwks_uri,
+                keys.unsupported_note()
             )));
         }
         let metadata = Arc::new(ProviderMetadata {
@@ -283,27 +305,43 @@ impl OidcClient {
 
     pub async fn test(&self) -> Result<Vec<String>, SignInError> {
         let metadata = self.fetch_metadata().await?;
-        let discovery = &metadata.discovery;
+        let ProviderMetadata {
+            discovery, keys, ..
+        } = &*metadata;
         let mut findings = vec![
             format!("issuer: {}", discovery.issuer),
-            format!("signing keys: {}", metadata.keys.len()),
+            format!(
+                "signing keys: {}{}",
+                keys.usable.len(),
+                keys.unsupported_note()
+            ),
         ];
         if !self.settings.programs_only {
             let hint =
                 "token_endpoint; use --programs-only for a provider without interactive sign-in";
             endpoint(&discovery.token_endpoint, hint)?;
-            findings.push(format!("scopes: {}", self.scopes(discovery)));
-            findings.push(self.test_client(discovery).await?);
+            let callback = "https://localhost/oauth_callback".to_owned();
+            let flow = AuthorizationFlow::new(String::new(), callback, None);
+            let scopes = self.scopes(discovery, &flow).await;
+            if self.has_listed_scopes() && self.rejects_scopes(discovery, &flow, &scopes).await {
+                return Err(SignInError::Provider(format!(
+                    "the provider rejects the scopes `{scopes}`; {SCOPE_FIX}"
+                )));
+            }
+            findings.push(format!("scopes: {scopes}"));
+            findings.push(self.test_client(discovery, &flow).await?);
         }
         Ok(findings)
     }
 
     /// Redeems a code that was never issued. The error tells whether the provider objects to the
     /// client or only to the code (RFC 6749, section 5.2).
-    async fn test_client(&self, discovery: &Discovery) -> Result<String, SignInError> {
-        let callback = "https://localhost/oauth_callback".to_owned();
-        let flow = AuthorizationFlow::new(String::new(), callback, None);
-        let (status, body) = self.send_code(discovery, &flow, "minikv-idp-test").await?;
+    async fn test_client(
+        &self,
+        discovery: &Discovery,
+        flow: &AuthorizationFlow,
+    ) -> Result<String, SignInError> {
+        let (status, body) = self.send_code(discovery, flow, "minikv-idp-test").await?;
         let error = body["error"].as_str().unwrap_or_default();
         if error == "invalid_grant" {
             return Ok("client credentials: not rejected".to_owned());
@@ -321,7 +359,11 @@ impl OidcClient {
         ))
     }
 
-    fn scopes(&self, discovery: &Discovery) -> String {
+    fn has_listed_scopes(&self) -> bool {
+        !self.settings.scopes.is_empty() && self.settings.scopes != ["*"]
+    }
+
+    fn wanted_scopes<'a>(&'a self, discovery: &'a Discovery) -> Vec<&'a str> {
         let advertised = discovery
             .scopes_supported
             .iter()
@@ -339,7 +381,67 @@ impl OidcClient {
         if !scopes.contains(&"openid") {
             scopes.insert(0, "openid");
         }
-        scopes.join(" ")
+        scopes
+    }
+
+    /// The scopes to request. Keycloak advertises every scope of a realm, and fails a sign-in that
+    /// requests one that the client lacks, so such a scope is omitted unless the settings list it.
+    async fn scopes(&self, discovery: &Discovery, flow: &AuthorizationFlow) -> String {
+        let wanted = self.wanted_scopes(discovery);
+        if self.has_listed_scopes() || wanted == ["openid"] {
+            return wanted.join(" ");
+        }
+        let redirect_uri = self.redirect_uri(flow);
+        if let Some(known) = &*self.accepted_scopes.lock()
+            && known.redirect_uri == redirect_uri
+            && known.checked.elapsed() < METADATA_LIFETIME
+        {
+            return known.scopes.clone();
+        }
+        let Ok(_slot) = self.slots.try_acquire() else {
+            return wanted.join(" ");
+        };
+        let check = async {
+            let mut accepted = wanted.clone();
+            if self
+                .rejects_scopes(discovery, flow, &wanted.join(" "))
+                .await
+            {
+                for scope in wanted.iter().filter(|scope| **scope != "openid") {
+                    if self
+                        .rejects_scopes(discovery, flow, &format!("openid {scope}"))
+                        .await
+                    {
+                        accepted.retain(|other| other != scope);
+                    }
+                }
+            }
+            accepted
+        };
+        let accepted = clock::timeout(SCOPE_CHECK_TIMEOUT, check).await;
+        let scopes = accepted.unwrap_or(wanted).join(" ");
+        *self.accepted_scopes.lock() = Some(AcceptedScopes {
+            redirect_uri: redirect_uri.to_owned(),
+            scopes: scopes.clone(),
+            checked: clock::now(),
+        });
+        scopes
+    }
+
+    /// Begins a sign-in that may show no page, so that the provider responds with an error at once.
+    /// Any other failure is left for the real sign-in to report.
+    async fn rejects_scopes(
+        &self,
+        discovery: &Discovery,
+        flow: &AuthorizationFlow,
+        scopes: &str,
+    ) -> bool {
+        let Ok(url) = self.url_with_scopes(discovery, flow, scopes) else {
+            return false;
+        };
+        let url = format!("{url}&prompt=none");
+        let response = self.request(&url, None, None).await;
+        response.is_ok_and(|(_, body)| body["error"] == "invalid_scope")
     }
 
     fn redirect_uri<'a>(&'a self, flow: &'a AuthorizationFlow) -> &'a str {
@@ -351,16 +453,23 @@ impl OidcClient {
 
     pub async fn authorization_url(&self, flow: &AuthorizationFlow) -> Result<String, SignInError> {
         let metadata = self.metadata().await?;
-        let url = endpoint(
-            &metadata.discovery.authorization_endpoint,
-            "authorization_endpoint",
-        )?;
+        let scopes = self.scopes(&metadata.discovery, flow).await;
+        self.url_with_scopes(&metadata.discovery, flow, &scopes)
+    }
+
+    fn url_with_scopes(
+        &self,
+        discovery: &Discovery,
+        flow: &AuthorizationFlow,
+        scopes: &str,
+    ) -> Result<String, SignInError> {
+        let url = endpoint(&discovery.authorization_endpoint, "authorization_endpoint")?;
         let url = http_url(url, self.allow_plaintext).map_err(SignInError::Provider)?;
         let query = form(&[
             ("response_type", "code"),
             ("client_id", &self.settings.client_id),
             ("redirect_uri", self.redirect_uri(flow)),
-            ("scope", &self.scopes(&metadata.discovery)),
+            ("scope", scopes),
             ("state", &flow.state()),
             ("nonce", &flow.derive("nonce")),
             (
@@ -386,9 +495,13 @@ impl OidcClient {
         }
         if let Some(error) = &response.error {
             let why = response.error_description.as_ref().unwrap_or(error);
-            return Err(SignInError::Denied(format!(
-                "the identity provider rejected the sign-in: {why:.300}"
-            )));
+            let mut message = format!("the identity provider rejected the sign-in: {why:.300}");
+            if error == "invalid_scope" {
+                // The client may have lost a scope since the last check.
+                *self.accepted_scopes.lock() = None;
+                message += &format!("; if this repeats, an administrator must {SCOPE_FIX}");
+            }
+            return Err(SignInError::Denied(message));
         }
         let metadata = self.metadata().await?;
         let discovery = &metadata.discovery;
@@ -466,10 +579,16 @@ impl OidcClient {
         access_token: Option<&str>,
         nonce: Option<&str>,
     ) -> Result<Verified, SignInError> {
+        jwt::check_algorithm(token)?;
         let accepts_party = self.settings.accept_authorized_party && nonce.is_none();
         let audience = (!accepts_party).then_some(&*self.settings.client_id);
         let validate = |metadata: &ProviderMetadata| {
-            jwt::validate(token, &metadata.keys, &metadata.discovery.issuer, audience)
+            jwt::validate(
+                token,
+                &metadata.keys.usable,
+                &metadata.discovery.issuer,
+                audience,
+            )
         };
         let mut metadata = self.metadata().await?;
         let mut claims = match validate(&metadata)? {
@@ -478,7 +597,10 @@ impl OidcClient {
                 // The provider may have rotated its keys.
                 metadata = self.refresh().await?;
                 validate(&metadata)?.ok_or_else(|| {
-                    invalid("the token's signature matches none of the provider's keys")
+                    SignInError::Invalid(format!(
+                        "the token's signature matches none of the provider's keys{}",
+                        metadata.keys.unsupported_note()
+                    ))
                 })?
             }
         };
