@@ -1,9 +1,11 @@
 //! LDAP, against OpenLDAP's `slapd`, or a mock for the result codes of other directories.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use minikv_tests::server::free_port;
 use serde_json::json;
@@ -37,7 +39,7 @@ struct Slapd {
 
 impl Slapd {
     /// Ann and Bob are in the group Staff.
-    fn start(dir: &Path, has_tls: bool) -> Option<Slapd> {
+    fn start(dir: &Path, settings: &str) -> Option<Slapd> {
         if !Path::new(SLAPD).exists() || Command::new("ldapmodify").arg("-VV").output().is_err() {
             minikv_base::skipped::report("slapd and ldap-utils are not installed");
             return None;
@@ -46,14 +48,9 @@ impl Slapd {
         let schemas = ["core", "cosine", "inetorgperson", "nis"]
             .map(|name| format!("include /etc/ldap/schema/{name}.schema\n"))
             .concat();
-        let tls = if has_tls {
-            "TLSCertificateFile ca.pem\nTLSCertificateKeyFile key.pem"
-        } else {
-            ""
-        };
         // Like Active Directory, it accepts a bind with an empty password.
         let config = format!(
-            "{schemas}{tls}\nallow bind_anon_dn\nmodulepath /usr/lib/ldap\nmoduleload back_mdb\ndatabase mdb\nsuffix dc=corp\nrootdn cn=admin,dc=corp\nrootpw bind-4711\ndirectory .\n"
+            "{schemas}{settings}\nallow bind_anon_dn\nmodulepath /usr/lib/ldap\nmoduleload back_mdb\ndatabase mdb\nsuffix dc=corp\nrootdn cn=admin,dc=corp\nrootpw bind-4711\ndirectory .\n"
         );
         for (name, text) in [
             ("slapd.conf", config),
@@ -128,7 +125,8 @@ fn assume(server: &Server, user: &str) -> Result<TemporaryKey, String> {
 fn sign_in_needs_a_trusted_certificate_the_exact_user_and_a_password() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let Some(slapd) = Slapd::start(dir, true) else {
+    let tls = "TLSCertificateFile ca.pem\nTLSCertificateKeyFile key.pem";
+    let Some(slapd) = Slapd::start(dir, tls) else {
         return;
     };
     let server = Server::start(dir, &["--log", "debug,minikv=trace,ldap3=trace"]);
@@ -200,7 +198,7 @@ fn sign_in_needs_a_trusted_certificate_the_exact_user_and_a_password() {
 fn removal_from_the_directory_or_a_group_ends_access_but_an_outage_does_not() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let Some(slapd) = Slapd::start(dir, false) else {
+    let Some(slapd) = Slapd::start(dir, "") else {
         return;
     };
     let server = Server::start(dir, &[]);
@@ -258,7 +256,7 @@ fn removal_from_the_directory_or_a_group_ends_access_but_an_outage_does_not() {
 fn sync_follows_aliases_unicode_names_and_expiry() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let Some(slapd) = Slapd::start(dir, false) else {
+    let Some(slapd) = Slapd::start(dir, "") else {
         return;
     };
     let (turkish, greek) = ("cn=İpek,dc=corp", "cn=Νίκος ΠΑΠΑΣ,dc=corp");
@@ -291,7 +289,7 @@ fn sync_follows_aliases_unicode_names_and_expiry() {
 fn imported_key_gets_the_policies_of_its_directory_groups() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let Some(slapd) = Slapd::start(dir, false) else {
+    let Some(slapd) = Slapd::start(dir, "") else {
         return;
     };
     let server = Server::start(dir, &[]);
@@ -317,6 +315,119 @@ fn imported_key_gets_the_policies_of_its_directory_groups() {
         may_write(&server, &key("of-ann"), "a")
     });
     assert!(!may_write(&server, &key("of-aaron"), "a"));
+}
+
+#[test]
+fn groups_beyond_the_size_limit_are_read_in_pages_and_never_truncated() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start(dir, &[]);
+    let groups: String = (0..25)
+        .map(|number| {
+            format!("dn: cn=g{number},dc=corp\nobjectClass: groupOfNames\nmember: {ANN}\n\n")
+        })
+        .collect();
+    for (limits, is_complete) in [
+        ("size=10 size.prtotal=unlimited", true),
+        ("size=10 size.pr=3 size.prtotal=unlimited", true),
+        ("size=100 size.prtotal=disabled", true),
+        ("size=10 size.prtotal=disabled", false),
+        ("size=10 size.prtotal=20", false),
+    ] {
+        let data = tempfile::tempdir().unwrap();
+        let Some(slapd) = Slapd::start(data.path(), &format!("sizelimit {limits}")) else {
+            return;
+        };
+        slapd.modify(&groups);
+        // The limits do not apply to the administrator, so the searches are anonymous.
+        let url = format!("ldap://127.0.0.1:{}", slapd.plain);
+        cli(
+            dir,
+            &format!(
+                "idp add dir --ldap {url} --allow-plaintext --user-base dc=corp --group-base dc=corp"
+            ),
+        );
+        if is_complete {
+            let findings = cli(dir, "idp test dir --user ann");
+            assert_eq!(findings.matches("group: ").count(), 26, "{limits}");
+            assert_error(assume(&server, "ann"), "no policy applies");
+        } else {
+            rejected(dir, "idp test dir --user ann", "size limit");
+            assert_error(assume(&server, "ann"), "IDPCommunicationError");
+        }
+    }
+}
+
+/// Forwards connections to a port. It reports each request that contains `text`, and delays it until
+/// the reported sender is dropped.
+fn delaying_proxy(port: u16, text: &'static str) -> (u16, mpsc::Receiver<mpsc::Sender<()>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let own_port = listener.local_addr().unwrap().port();
+    let (report, delayed) = mpsc::channel();
+    let forward = move |mut from: TcpStream, mut to: TcpStream| {
+        let mut buffer = [0; 4096];
+        while let Ok(len @ 1..) = from.read(&mut buffer) {
+            if String::from_utf8_lossy(&buffer[..len]).contains(text) {
+                let (resume, resumed) = mpsc::channel();
+                drop(report.send(resume));
+                resumed.recv().unwrap_err();
+            }
+            if to.write_all(&buffer[..len]).is_err() {
+                break;
+            }
+        }
+        // The other side may have closed it already.
+        let _ = to.shutdown(Shutdown::Both);
+    };
+    std::thread::spawn(move || {
+        for client in listener.incoming().map(Result::unwrap) {
+            let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else {
+                return;
+            };
+            let copies = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            for (from, to) in [(client, server), copies] {
+                let forward = forward.clone();
+                std::thread::spawn(move || forward(from, to));
+            }
+        }
+    });
+    (own_port, delayed)
+}
+
+#[test]
+fn sync_does_not_overwrite_a_newer_sign_in() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let Some(slapd) = Slapd::start(dir, "") else {
+        return;
+    };
+    // Only a sign-in tells which of these names is the user's own.
+    slapd.modify(&person("cn=twin,dc=corp", "zed\nuid: ann"));
+    let server = Server::start(dir, &[]);
+    // A sync reads all users, and then looks up each in the order of their names.
+    let (port, lookups) = delaying_proxy(slapd.plain, "cn=first");
+    let sync_pauses = || lookups.recv_timeout(Duration::from_secs(90)).unwrap();
+    cli(
+        dir,
+        &format!(
+            "idp add dir --ldap ldap://127.0.0.1:{port} {SEARCH} --allow-plaintext --sync-interval 5s"
+        ),
+    );
+    put_policy(
+        dir,
+        "home",
+        "Allow",
+        "s3:PutObject",
+        "arn:aws:s3:::demo/${ldap:username}/*",
+    );
+    cli(dir, "user create dir:cn=twin,dc=corp --policy home");
+    cli(dir, "user create dir:cn=first,dc=corp");
+
+    let paused = sync_pauses();
+    let twin = assume(&server, "zed").unwrap();
+    drop(paused);
+    let _next_sync = sync_pauses();
+    assert!(twin.may_write(&server, "zed/a"));
 }
 
 /// Serves one connection. Every search finds `cn=ann`, and every bind ends with `code()`.

@@ -163,7 +163,7 @@ impl Federation {
                         && now.claims == known.claims => {}
                 Ok(now) => {
                     self.identities
-                        .refresh_external_user(provider, &dn, now.as_ref())
+                        .refresh_external_user(provider, &dn, &known, now.as_ref())
                         .await?
                 }
                 Err(error) => result = Err(error),

@@ -18,8 +18,10 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ldap3::controls::{Control, ControlType, PagedResults};
 use ldap3::{
-    Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, StdStream, ldap_escape,
+    Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Scope, SearchEntry, StdStream,
+    ldap_escape,
 };
 use minikv_base::env::clock;
 use minikv_base::env::task::{self, JoinHandle};
@@ -41,6 +43,8 @@ use crate::outbound::trust::unverified_connector;
 use crate::tenancy::identity::rows::{Claims, External};
 use crate::tenancy::identity::sign_in::VerifiedIdentity;
 
+const SIZE_LIMIT_EXCEEDED: u32 = 4;
+const ADMIN_LIMIT_EXCEEDED: u32 = 11;
 const NO_SUCH_OBJECT: u32 = 32;
 const INVALID_CREDENTIALS: u32 = 49;
 /// How directories reject the bind of an account that is locked, inactive or has no password:
@@ -53,6 +57,10 @@ const IN_CHAIN: &str = ":1.2.840.113556.1.4.1941:";
 const UNIQUE_IDS: [&str; 3] = ["entryUUID", "objectGUID", "nsUniqueId"];
 const NO_ATTRIBUTES: [&str; 1] = ["1.1"];
 const MAX_USER_BYTES: usize = 256;
+/// Active Directory's default `MaxPageSize`.
+const MAX_PAGE_SIZE: usize = 1_000;
+/// Ends a paged search that returns more groups than a user's row can hold.
+const MAX_ENTRIES: usize = 10_000;
 
 pub(super) struct LdapClient {
     settings: LdapSettings,
@@ -112,6 +120,15 @@ fn with_primary_group(filter: &str, sid: &str) -> String {
 
 fn failed(what: &str, cause: impl std::fmt::Display) -> SignInError {
     SignInError::Provider(format!("{what} failed: {cause}"))
+}
+
+/// The cookie that requests the next page. Empty after the last one.
+fn next_page(result: &LdapResult) -> Vec<u8> {
+    let cookie = result.ctrls.iter().find_map(|control| match control {
+        Control(Some(ControlType::PagedResults), raw) => Some(raw.parse::<PagedResults>().cookie),
+        _ => None,
+    });
+    cookie.unwrap_or_default()
 }
 
 /// Adds the timeout. The library panics on some malformed responses.
@@ -281,7 +298,8 @@ impl LdapClient {
 }
 
 impl LdapConnection<'_> {
-    /// Referrals are not followed.
+    /// Referrals are not followed. Pages (RFC 2696) are requested only after a result was truncated,
+    /// because OpenLDAP can be set to reject any request for them.
     fn search<'a>(
         &'a mut self,
         base: &'a str,
@@ -291,21 +309,43 @@ impl LdapConnection<'_> {
     ) -> BoxFuture<'a, Result<Vec<SearchEntry>, SignInError>> {
         Box::pin(async move {
             let what = format!("searching {base}");
-            let search = async {
-                let found = self.ldap.search(base, scope, filter, attributes).await?;
-                Ok((
-                    found.0.into_iter().map(SearchEntry::construct).collect(),
-                    found.1,
-                ))
-            };
-            let response = request(&what, search).await;
-            self.is_broken |= response.is_err();
-            let (entries, result) = response?;
-            match result.rc {
-                0 => Ok(entries),
-                NO_SUCH_OBJECT if scope == Scope::Base => Ok(Vec::new()),
-                _ => Err(failed(&what, result)),
+            let (mut entries, mut cookie, mut page_size) = (Vec::new(), Vec::new(), None);
+            // The number of requests is limited too, because a page may be empty.
+            for _ in 0..MAX_ENTRIES {
+                if let Some(size) = page_size {
+                    self.ldap.with_controls(PagedResults { size, cookie });
+                }
+                let search = async {
+                    let found = self.ldap.search(base, scope, filter, attributes).await?;
+                    entries.extend(found.0.into_iter().map(SearchEntry::construct));
+                    Ok((next_page(&found.1), found.1))
+                };
+                let response = request(&what, search).await;
+                self.is_broken |= response.is_err();
+                let (next, result) = response?;
+                cookie = next;
+                match (result.rc, page_size) {
+                    (0, _) if cookie.is_empty() => return Ok(entries),
+                    (0, _) if entries.len() > MAX_ENTRIES => break,
+                    (0, _) => {}
+                    (NO_SUCH_OBJECT, None) if scope == Scope::Base => return Ok(Vec::new()),
+                    (SIZE_LIMIT_EXCEEDED, None) => {
+                        page_size = Some(entries.len().clamp(1, MAX_PAGE_SIZE) as i32);
+                        entries.clear();
+                    }
+                    // OpenLDAP rejects a page size above `size.pr`, instead of lowering it.
+                    (ADMIN_LIMIT_EXCEEDED, Some(size @ 2..)) if entries.is_empty() => {
+                        page_size = Some(size / 2);
+                    }
+                    (SIZE_LIMIT_EXCEEDED | ADMIN_LIMIT_EXCEEDED, _) => {
+                        let fix = "raise the search account's size limit, or narrow the filter";
+                        return Err(failed(&what, format!("{result}; {fix}")));
+                    }
+                    _ => return Err(failed(&what, result)),
+                }
             }
+            let cause = format!("there are over {MAX_ENTRIES} results; narrow the filter");
+            Err(failed(&what, cause))
         })
     }
 

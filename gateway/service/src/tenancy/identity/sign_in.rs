@@ -288,10 +288,13 @@ impl Identities {
     }
 
     /// Records what the provider now reports about a known user. `None`: the user was removed.
+    /// Does nothing if the user has changed since `known` was read, because a sign-in may have stored
+    /// a newer report.
     pub(crate) async fn refresh_external_user(
         &self,
         provider: &StoredProvider,
         subject: &str,
+        known: &rows::External,
         now: Option<&VerifiedIdentity>,
     ) -> Result<(), ChangeError> {
         let (tenant, name) = (
@@ -300,7 +303,8 @@ impl Identities {
         );
         self.change(&|view| {
             settled!(check_current(view, provider)?);
-            let Some(old) = rows::user(view, tenant, name)? else {
+            let old = rows::user(view, tenant, name)?;
+            let Some(old) = old.filter(|old| old.external.as_ref() == Some(known)) else {
                 return Ok(Ok((IdentityChange::Nothing, ())));
             };
             // An identity that could not sign in counts as removed.
