@@ -284,7 +284,7 @@ step_kubernetes() {
   compat-tests/deployment/helm/kubernetes.sh --must "$minikv"
 }
 
-step chart-scaling foreground 6 release earlier-releases
+step chart-scaling foreground 12 release earlier-releases
 step_chart_scaling() {
   local tools=$cache/control-plane work
   apt_install iptables
@@ -292,8 +292,14 @@ step_chart_scaling() {
     micromamba create -y -q -p "$tools" -c conda-forge kubernetes-{server,client}=1.34.3 kubernetes-helm=3.19.0 etcd >/dev/null
   work=$(mktemp -d)
   git archive ce8b6e9 packaging/helm/minikv | tar -x -C "$work"
-  PATH=$tools/bin:$PATH with_clients python compat-tests/deployment/helm/sandbox.py "$work/sandbox" "$minikv" "$earlier/ce8b6e9/minikv" \
-    python compat-tests/deployment/helm/scaling.py "$work/packaging/helm/minikv"
+  scaling() { # HELM_DIRECTORY [TEST...]
+    PATH=$1/bin:$tools/bin:$PATH with_clients python compat-tests/deployment/helm/sandbox.py "$work/${1##*/}" "$minikv" "$earlier/ce8b6e9/minikv" \
+      python compat-tests/deployment/helm/scaling.py "$work/packaging/helm/minikv" "${@:2}"
+  }
+  scaling "$tools"
+  # Helm 4 uses server-side apply, which has other rules for removed fields and for those that others have changed.
+  [ -x "$cache/helm/bin/helm" ] || micromamba create -y -q -p "$cache/helm" -c conda-forge 'kubernetes-helm>=4' >/dev/null
+  scaling "$cache/helm" released_cluster_upgrades_with_a_pod_down upgrade_removes_what_was_unset
   rm -r "$work"
 }
 

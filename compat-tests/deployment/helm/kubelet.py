@@ -2,6 +2,7 @@
 
 Each pod has a machine and a network namespace of its own, and runs its first container in a root directory that holds its volumes.
 A volume is a directory that lasts as long as its claim. Only readiness probes run, and an update of a Secret needs a new pod.
+A pod is down while it has the annotation `stopped`. A pod with the kubectl image runs this machine's kubectl, as its service account.
 """
 
 import base64
@@ -65,13 +66,14 @@ class Pod(threading.Thread):
         self.metadata, self.spec, self.container = pod["metadata"], pod["spec"], pod["spec"]["containers"][0]
         self.link, self.address, self.root = f"pod{number}", f"10.98.{number // 250 + 1}.{number % 250 + 1}", Path(f"pods/{number}").absolute()
         self.deleted, self.is_ready, self.restarts = threading.Event(), False, 0
+        self.is_stopped = False
 
     def secret(self, name: str) -> dict[str, str]:
         return {key: base64.b64decode(value).decode() for key, value in self.api(f"secrets/{name}").get("data", {}).items()}
 
     def environment(self) -> dict[str, str]:
         env = {"PATH": "/usr/sbin:/usr/bin", "STATE_DIRECTORY": "/data"}
-        for variable in self.container["env"]:
+        for variable in self.container.get("env", []):
             source = variable.get("valueFrom", {})
             if "fieldRef" in source:
                 part, field = source["fieldRef"]["fieldPath"].split(".")
@@ -126,7 +128,7 @@ class Pod(threading.Thread):
             process = subprocess.Popen([*command, "minikv", *self.container["args"]], stdout=log, stderr=log, start_new_session=True)
         self.report(False, {"running": {}})
         probe, failures = self.container.get("readinessProbe"), 0
-        while not self.deleted.wait(1) and process.poll() is None:
+        while not self.deleted.wait(1) and process.poll() is None and not self.is_stopped:
             if probe:
                 failures = 0 if self.probe(probe["httpGet"]) else failures + 1
                 is_ready = failures < (probe["failureThreshold"] if self.is_ready else 1)
@@ -139,16 +141,31 @@ class Pod(threading.Thread):
         process.kill()
         return process.wait()
 
+    def run_kubectl(self) -> int:
+        token = self.api(f"serviceaccounts/{self.spec['serviceAccountName']}/token", "POST", {"spec": {}})["status"]["token"]
+        self.report(False, {"running": {}})
+        for container in [*self.spec.get("initContainers", []), self.container]:
+            with (self.root / "log").open("a") as log:
+                process = subprocess.Popen([*container["command"], "--token", token], stdout=log, stderr=log)
+            while process.poll() is None and not self.deleted.wait(1):
+                pass
+            process.kill()
+            if code := process.wait():
+                return code
+        return 0
+
     def run(self) -> None:
         command = self.prepare()
         while not self.deleted.is_set():
-            code = self.run_container(command)
+            code = self.run_kubectl() if "/kubectl:" in self.container["image"] else self.run_container(command)
             if self.spec["restartPolicy"] == "Never":
                 self.report(False, {"terminated": {"exitCode": code}}, "Failed" if code else "Succeeded")
                 self.deleted.wait()
             elif not self.deleted.is_set():
                 self.report(False, {"waiting": {"reason": "CrashLoopBackOff"}})
                 self.deleted.wait(RESTART_SECONDS if self.restarts else 0)
+                while self.is_stopped and not self.deleted.wait(1):
+                    pass
                 self.restarts += 1
         shell(f"ip netns delete {self.link}")
         self.api(f"pods/{self.name}", "DELETE", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.metadata["uid"]}})
@@ -205,6 +222,8 @@ class Kubelet(threading.Thread):
             self.schedule(wanted[uid], claims)
         for uid in self.pods.keys() - wanted.keys():
             self.pods[uid].deleted.set()
+        for uid in self.pods.keys() & wanted.keys():
+            self.pods[uid].is_stopped = "stopped" in wanted[uid]["metadata"].get("annotations", {})
         services = [one for one in self.api("services")["items"] if one["spec"]["clusterIP"] != "None"]
         self.route(services)
         names = ["127.0.0.1 localhost", *(f"{one['spec']['clusterIP']} {one['metadata']['name']}.default.svc" for one in services)]

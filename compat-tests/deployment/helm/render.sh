@@ -35,11 +35,17 @@ packaged() { # FILE RELEASE VERSION
 }
 packaged flux true 0.5.0+087b605ce3dd
 packaged long "minikv.$(printf 'a%.0s' {1..41})--end" "0.5.0-$(printf 'b%.0s' {1..49}).1+087b605ce3dd"
+packaged digit 3d-models 0.5.0
 "$python" "$here/rendered_resources.py" "$rendered"/*.yaml
+# Argo CD passes the cluster's version and kinds, but has no `lookup`.
+argo() { helm template 3d-models "$chart" --api-versions apps/v1/StatefulSet --kube-version "$@" -s templates/services.yaml 2>&1; }
+grep -q 'name: 3d-models-minikv$' <<<"$(argo 1.36.0)" || { echo "a working release was renamed" >&2; exit 1; }
+grep -q 'set fullnameOverride' <<<"$(argo 1.35.0)" || { echo "Kubernetes 1.36 would rename this release" >&2; exit 1; }
+grep -q 'name: models$' <<<"$(argo 1.35.0 --set fullnameOverride=models)" || { echo "fullnameOverride is ignored" >&2; exit 1; }
 limit='ingress.annotations.nginx\.org/client-max-body-size=5g'
 render limited --values "$here/all-features.yaml" --set-string "$limit"
 grep -q 'nginx.org/client-max-body-size: 5g' "$rendered/limited.yaml" || { echo "an annotation did not override the chart's default" >&2; exit 1; }
 for wrong in replicas=2 "$standby" storage.size=big drives.count=-1 images.tag=x ingress.enabled=true 'buckets={A}' 'buckets={abc:all}' tls.auto=true,tls.existingSecret=x; do
   if helm template store "$chart" --set "$wrong" >/dev/null 2>&1; then echo "$wrong was not rejected" >&2; exit 1; fi
 done
-echo "26 passed, 0 failed: the chart"
+echo "30 passed, 0 failed: the chart"

@@ -1,5 +1,6 @@
 """Checks rendered resources: each against its schema, the server's settings as TOML, and what the schemas cannot express."""
 
+import base64
 import json
 import re
 import sys
@@ -22,7 +23,9 @@ YEAR_SECONDS = 365 * 86400
 def check_schema(resource: Resource) -> None:
     if resource["kind"] not in WITHOUT_SCHEMA:
         kubernetes_validate.validate(resource, "1.35", strict=True)
-    for name, text in resource.get("stringData", {}).items():
+    assert "stringData" not in resource, "an upgrade cannot remove an entry of stringData"
+    for name, encoded in resource.get("data", {}).items():
+        text = base64.b64decode(encoded).decode()
         if name.endswith(".toml"):
             tomllib.loads(text)
         if name.endswith(".json"):
@@ -87,6 +90,12 @@ def services_do_not_select_the_check(job: Resource, resources: list[Resource]) -
     assert not any(one["spec"]["selector"].items() <= labels for one in resources if one["kind"] == "Service")
 
 
+def no_sidecar_keeps_the_job_running(job: Resource, _: list[Resource]) -> None:
+    pod = job["spec"].get("jobTemplate", job)["spec"]["template"]["metadata"]
+    assert pod["labels"].get("sidecar.istio.io/inject") == "false", f"Istio would add a sidecar to the {job['kind']}"
+    assert pod["annotations"]["linkerd.io/inject"] == "disabled"
+
+
 def nodes_use_the_certificate(certificate: Resource, resources: list[Resource]) -> None:
     (nodes,) = (resource for resource in resources if resource["kind"] == "StatefulSet")
     assert {"name": "tls", "secret": {"secretName": certificate["spec"]["secretName"]}} in nodes["spec"]["template"]["spec"]["volumes"]
@@ -135,10 +144,10 @@ def standby_serves_only_after_its_promotion(nodes: Resource, resources: list[Res
 
 CHECKS: dict[str, list[Callable[[Resource, list[Resource]], None]]] = {
     "StatefulSet": [startup_probe_outlasts_any_recovery, every_drive_has_a_volume, custom_values_add_to_the_defaults, standby_serves_only_after_its_promotion],
-    "Job": [services_do_not_select_the_check],
+    "Job": [services_do_not_select_the_check, no_sidecar_keeps_the_job_running],
     "Certificate": [nodes_use_the_certificate],
     "ServiceMonitor": [job_label_matches_the_alerts],
-    "CronJob": [backup_is_private_and_is_no_node],
+    "CronJob": [backup_is_private_and_is_no_node, no_sidecar_keeps_the_job_running],
     "Ingress": [ingress_passes_large_uploads],
 }
 

@@ -49,7 +49,7 @@ def start_control_plane() -> None:
     start("etcd --data-dir /run/etcd")
     server = start(f"""kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address {HOST} --cert-dir certificates --token-auth-file tokens
         --service-cluster-ip-range 10.97.0.0/24 --service-account-issuer https://kubernetes.default.svc --service-account-key-file accounts.key
-        --service-account-signing-key-file accounts.key --kubelet-preferred-address-types InternalIP""")
+        --service-account-signing-key-file accounts.key --kubelet-preferred-address-types InternalIP --authorization-mode RBAC""")
     certificate, probe = Path("certificates/apiserver.crt"), ["kubectl", "get", "--raw", "/readyz"]
     server.ready_when(lambda: certificate.exists() and subprocess.run(probe, capture_output=True, check=False).returncode == 0, interval=2)
     start("""kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0

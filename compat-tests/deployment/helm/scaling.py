@@ -57,6 +57,10 @@ def settle(count: int) -> None:
     wait(f"{count} nodes are up", lambda: f"{count} of {count} nodes up" in (text := run(f"{MINIKV} cluster status")) and "moving" not in text)
 
 
+def pods(field: str) -> list[str]:
+    return run(f"kubectl get pods -l app.kubernetes.io/name=minikv -o 'jsonpath={{.items[*].{field}}}'").split()
+
+
 def secret(name: str) -> dict[str, str]:
     data = json.loads(run(f"kubectl get secret {name} --ignore-not-found -o jsonpath={{.data}}") or "{}")
     return {key: base64.b64decode(value).decode() for key, value in data.items()}
@@ -193,18 +197,97 @@ def growing_release_upgrades_without_lookup() -> None:
         verify(s3, 0)
 
 
-def released_cluster_upgrades_and_its_volumes_grow() -> None:
+def install_released_cluster() -> None:
     install_released("replicas=3")
     wait("the data has three replicas", lambda: json.loads(run(f"{MINIKV} cluster status --json"))["copies"] == 3)
     settle(3)
+
+
+def released_cluster_upgrades_and_its_volumes_grow() -> None:
+    install_released_cluster()
     with load():
         run(f"{UPGRADE} --set image.tag=new")
         settle(3)
-        pods = "kubectl get pods -l app.kubernetes.io/name=minikv -o jsonpath={.items[*].metadata.uid}"
-        before = run(pods)
+        before = pods("metadata.uid")
         follow("--cascade=orphan")
         settle(3)
-        assert run(pods) == before, "the pods were restarted"
+        assert pods("metadata.uid") == before, "the pods were restarted"
+
+
+def stop_pod(ordinal: int) -> None:
+    run(f"kubectl annotate pod store-minikv-{ordinal} stopped=true; kubectl wait pod/store-minikv-{ordinal} --for condition=Ready=false --timeout 2m")
+
+
+def upgrade_waits(tag: str) -> None:
+    before = pods("metadata.uid")
+    notes = run(f"{UPGRADE} --set image.tag={tag}")
+    observed = "kubectl get statefulset store-minikv -o jsonpath='{.metadata.generation} {.status.observedGeneration}'"
+    wait("the controller has seen the upgrade", lambda: len(set(run(observed).split())) == 1)
+    assert not pods("metadata.deletionTimestamp") and pods("metadata.uid") == before, "the upgrade stopped a second pod"
+    assert "PAUSED" in notes, notes
+    wait("the job runs", lambda: "Running" in run("kubectl get pods -l app.kubernetes.io/name=minikv-resume"))
+    assert pods("metadata.uid") == before, "the job did not wait"
+
+
+def rolls_out(tag: str) -> None:
+    wait(f"all pods have the tag {tag}", lambda: pods("spec.containers[0].image") == [f"minikv:{tag}"] * 3)
+    settle(3)
+
+
+def released_cluster_upgrades_with_a_pod_down() -> None:
+    install_released_cluster()
+    with load():
+        stop_pod(0)
+        upgrade_waits("new")
+        run("kubectl annotate pod store-minikv-0 stopped-")
+        rolls_out("new")
+        # This pod recovers only if it is replaced.
+        stop_pod(0)
+        upgrade_waits("newer")
+        follow("OnDelete")
+        rolls_out("newer")
+        # The last pod is replaced first, so an upgrade can repair it.
+        stop_pod(2)
+        assert "PAUSED" not in run(f"{UPGRADE} --set image.tag=newest")
+        rolls_out("newest")
+    run("kubectl delete pods -l app.kubernetes.io/name=minikv")
+    rolls_out("newest")
+
+
+def rollback_stops_no_second_pod() -> None:
+    run(f"helm install store {CHART} --set image.tag=old --wait")
+    settle(3)
+    run(f"{UPGRADE} --set image.tag=new")
+    rolls_out("new")
+    stop_pod(1)
+    before = pods("metadata.uid")
+    assert "would also stop store-minikv-2" in check_without_lookup(5, "image.tag=new", "Failed")
+    run("helm rollback store 1", fails=True)
+    assert pods("metadata.uid") == before
+    run("kubectl delete secret -l owner=helm,name=store,status=pending-rollback")
+    run("kubectl annotate pod store-minikv-1 stopped-; kubectl wait pod/store-minikv-1 --for condition=Ready --timeout 5m")
+    stop_pod(2)
+    run("helm rollback store 1")
+    rolls_out("old")
+
+
+def upgrade_removes_what_was_unset() -> None:
+    values = "kms.serviceAccount=vault,state.users[0].name=app"
+    run("kubectl create serviceaccount vault")
+    install_released(f"replicas=1,{values}")
+    # What the released chart has set, and then what this one has.
+    for _ in range(2):
+        assert "app" in secret("store-minikv-config")["state.json"]
+        run(f"helm upgrade store {CHART} --set replicas=1")
+        assert not secret("store-minikv-config").get("state.json")
+        wait("the pod has the default account", lambda: pods("spec.serviceAccountName") == ["default"])
+        run(f"helm upgrade store {CHART} --set 'replicas=1,{values}' --wait")
+    run("kubectl delete serviceaccount vault")
+
+
+def release_name_may_begin_with_a_digit() -> None:
+    run(f"helm install 3d-models {CHART} --set replicas=1 --wait; helm upgrade 3d-models {CHART} --reuse-values --wait")
+    run("kubectl exec minikv-3d-models-0 -- minikv ls")
 
 
 TESTS: list[Callable[[], None]] = [
@@ -213,6 +296,10 @@ TESTS: list[Callable[[], None]] = [
     released_pod_grows_in_one_upgrade,
     growing_release_upgrades_without_lookup,
     released_cluster_upgrades_and_its_volumes_grow,
+    released_cluster_upgrades_with_a_pod_down,
+    rollback_stops_no_second_pod,
+    upgrade_removes_what_was_unset,
+    release_name_may_begin_with_a_digit,
 ]
 
 if __name__ == "__main__":
@@ -220,6 +307,6 @@ if __name__ == "__main__":
     selected = [test for test in TESTS if test.__name__ in sys.argv[2:] or not sys.argv[2:]]
     for test in selected:
         test()
-        run("helm uninstall store; kubectl delete jobs,pods,pvc,secrets --all")
+        run("helm uninstall $(helm list -q); kubectl delete jobs,pods,pvc,secrets --all")
         say(f"ok: {test.__name__}")
     print(f"{len(selected)} passed, 0 failed")

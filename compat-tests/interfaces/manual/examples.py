@@ -58,7 +58,10 @@ EXCLUDED = [
     ("operations/server.md", "docker/files.sh", "needs Docker; see compat-tests/deployment/containers/run.sh"),
     ("operations/server.md", "docker compose", "needs Docker; see compat-tests/deployment/containers/run.sh"),
     ("operations/kubernetes.md", "helm install", "needs Kubernetes and a registry"),
-    *(("operations/kubernetes.md", marker, "run by deployment/helm/scaling.py") for marker in ["replicas=5", "replicas=3", "delete pvc", "--cascade=orphan"]),
+    *(
+        ("operations/kubernetes.md", marker, "run by deployment/helm/scaling.py")
+        for marker in ["OnDelete", "replicas=5", "replicas=3", "delete pvc", "--cascade=orphan"]
+    ),
     ("guides/from-minio.md", "docker build", "needs Docker and a registry"),
     ("operations/drives.md", "http://host", "needs four host names, and listens on all interfaces"),
 ]

@@ -2,6 +2,8 @@
 replicas: 3
 # Refuses an upgrade or rollback that would stop members of the cluster. Turn it off for an image of release 0.4 or older.
 scaleDownCheck: true
+# The name of the StatefulSet, and the prefix of other names. Defaults to RELEASE-minikv. Changing it creates a new, empty store.
+fullnameOverride: ""
 
 image:
   # Build it with docker/Dockerfile, and push it to your registry.
@@ -67,7 +69,8 @@ backup:
     caSecret: ""
     # A new destination needs `passwordSecret`, or this. Without a password, anyone who can read the bucket gets the data and the root key.
     allowUnencrypted: false
-  # Without TLS, the job reaches pod 0 with `kubectl port-forward`. Defaults to the official image for the cluster's version.
+  # Without TLS, the job reaches pod 0 with `kubectl port-forward`. An upgrade that waits for a pod also uses this image.
+  # Defaults to the official image for the cluster's version.
   kubectlImage: ""
   resources: {}
 

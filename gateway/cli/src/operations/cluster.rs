@@ -51,7 +51,7 @@ enum ClusterCommand {
         #[arg(long)]
         wait: bool,
     },
-    /// Fail if a pod that the Helm chart would stop is still a member
+    /// Fail if the Helm chart would remove a member's pod, or restart one while another is down
     #[command(
         hide = true,
         after_help = "Examples:\n  minikv cluster check-removed store-minikv-3 store-minikv-4"

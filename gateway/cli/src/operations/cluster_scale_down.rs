@@ -16,6 +16,7 @@ use minikv_client::output::{Output, note, visible};
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How many requests in a row may find the cluster unavailable.
 const MAX_TRIES: usize = 5;
+const CANCEL_ROLLBACK: &str = "\nIf this is a rollback, cancel it first: kubectl delete secret -l owner=helm,name=RELEASE,status=pending-rollback";
 
 pub(crate) async fn wait_until_drained(
     target: &ConnectionArgs,
@@ -71,18 +72,31 @@ pub(crate) struct CheckRemovedArgs {
 
 /// Passes if the store is unreachable: it may not be installed yet, or the upgrade may repair it.
 pub(crate) async fn check_removed(args: CheckRemovedArgs, output: Output) -> Result<(), Failure> {
-    let members = match member_addresses(&args.target).await {
-        Ok(members) => members,
-        Err(failure) => {
+    match check_members(args).await {
+        Err(failure) if failure.exit != Exit::Precondition => {
             let what = format!("the members were not checked: {}", failure.what);
             output.warn(&Failure::new(failure.exit, what));
-            return Ok(());
+            Ok(())
         }
+        result => result,
+    }
+}
+
+async fn check_members(args: CheckRemovedArgs) -> Result<(), Failure> {
+    let connection = args.target.connection()?;
+    let (http, keys) = (connection.http()?, connection.keys()?);
+    let probe = PeerProbe {
+        access_key: &keys.access_key,
+        secret_key: &keys.secret_key,
+        is_https: http.is_https(),
     };
+    let members = member_addresses(&probe, &format!("{}:{}", http.host(), http.port()))
+        .await
+        .map_err(|error| Failure::new(Exit::Unavailable, error.to_string()))?;
     let mut pods = args.pods;
     pods.retain(|pod| members.iter().any(|address| fits(pod, address)));
     if pods.is_empty() {
-        return Ok(());
+        return check_rollout(&probe, members, http.port()).await;
     }
     let commands = pods
         .iter()
@@ -100,26 +114,46 @@ pub(crate) async fn check_removed(args: CheckRemovedArgs, output: Output) -> Res
         "lowering `replicas` would stop members of the cluster: {}",
         pods.join(", ")
     );
-    Err(Failure::new(Exit::Precondition, what).fix(fix + "\nIf this is a rollback, cancel it first: kubectl delete secret -l owner=helm,name=RELEASE,status=pending-rollback"))
+    Err(Failure::new(Exit::Precondition, what).fix(fix + CANCEL_ROLLBACK))
+}
+
+/// Kubernetes replaces the pods from the last to the first, and ignores those that are down until
+/// their turn comes.
+async fn check_rollout(
+    probe: &PeerProbe<'_>,
+    mut members: Vec<String>,
+    port: u16,
+) -> Result<(), Failure> {
+    members.sort();
+    let mut down = None;
+    for address in &members {
+        let host = address.rsplit_once(':').unwrap_or_default().0;
+        let is_up = member_addresses(probe, &format!("{host}:{port}"))
+            .await
+            .is_ok_and(|known| !known.is_empty());
+        match (is_up, down) {
+            (false, _) => down = Some(host),
+            (true, None) => {}
+            (true, Some(down)) => {
+                let what = format!("{down} is down, and replacing the pods would also stop {host}");
+                let fix = format!(
+                    "try again when it is back. To accept a brief outage, set scaleDownCheck=false, or roll back with --no-hooks.{CANCEL_ROLLBACK}"
+                );
+                return Err(Failure::new(Exit::Precondition, what).fix(fix));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Asks as a new node does, which needs no CA.
-async fn member_addresses(target: &ConnectionArgs) -> Result<Vec<String>, Failure> {
-    let connection = target.connection()?;
-    let (http, keys) = (connection.http()?, connection.keys()?);
-    let probe = PeerProbe {
-        access_key: &keys.access_key,
-        secret_key: &keys.secret_key,
-        is_https: http.is_https(),
-    };
+async fn member_addresses(probe: &PeerProbe<'_>, node: &str) -> Result<Vec<String>, ProbeError> {
     let mut tries = 1;
     loop {
-        match probe.ask(&format!("{}:{}", http.host(), http.port())).await {
+        match probe.ask(node).await {
             Ok((NodeReport::Member(report), _)) => return Ok(report.nodes.into_values().collect()),
             Ok((NodeReport::Empty(_), _)) | Err(ProbeError::Standalone(_)) => return Ok(Vec::new()),
-            Err(error) if tries == MAX_TRIES => {
-                return Err(Failure::new(Exit::Unavailable, error.to_string()));
-            }
+            Err(error) if tries == MAX_TRIES => return Err(error),
             Err(_) => tries += 1,
         }
         clock::sleep(INTERVAL).await;

@@ -1,8 +1,29 @@
 {{/* The release name, plus the chart name unless the release name already contains it. A Service's name has no dots. */}}
 {{- define "minikv.name" -}}
 {{- $release := .Release.Name | replace "." "-" }}
-{{- if contains "minikv" $release }}{{ $release | trunc 50 | trimAll "-" }}
-{{- else }}{{ printf "%s-minikv" ($release | trunc 43 | trimSuffix "-") }}{{ end }}
+{{- $name := ternary ($release | trunc 50 | trimAll "-") (printf "%s-minikv" ($release | trunc 43 | trimSuffix "-")) (contains "minikv" $release) }}
+{{- if .Values.fullnameOverride }}{{ .Values.fullnameOverride }}
+{{- else if regexMatch "^[0-9]" $name }}{{ include "minikv.nameForDigit" (list . $name (print "minikv-" $release | trunc 50 | trimAll "-")) }}
+{{- else }}{{ $name }}{{ end }}
+{{- end }}
+
+{{/*
+Takes the context, a name that begins with a digit, and a substitute. A Service can have such a name only from Kubernetes 1.36.
+A release keeps its name when Kubernetes is upgraded, because its volumes are named after it.
+*/}}
+{{- define "minikv.nameForDigit" -}}
+{{- $root := first . }}
+{{- $name := index . 1 }}
+{{- $substitute := last . }}
+{{- $namespace := $root.Release.Namespace }}
+{{- /* Helm lists kinds only if the capabilities are those of a real cluster. */}}
+{{- $knowsCluster := $root.Capabilities.APIVersions.Has "apps/v1/StatefulSet" }}
+{{- if lookup "v1" "Service" $namespace $name }}{{ $name }}
+{{- else if or (not $knowsCluster) (lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-0" $substitute)) }}{{ $substitute }}
+{{- else if semverCompare ">=1.36-0" $root.Capabilities.KubeVersion.Version }}{{ $name }}
+{{- else if lookup "v1" "Service" $namespace "" }}{{ $substitute }}
+{{- /* Argo CD has no `lookup`, so it would switch to the other name with Kubernetes 1.36. */}}
+{{- else }}{{ fail (printf "a Service's name cannot begin with a digit: set fullnameOverride=%s" $substitute) }}{{ end }}
 {{- end }}
 
 {{/* Makes text a valid label value. Flux appends `+REVISION` to a chart's version. */}}
@@ -23,6 +44,18 @@ helm.sh/chart: {{ include "minikv.labelValue" (printf "%s-%s" .Chart.Name .Chart
 {{- with omit (.Values.commonLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" "app.kubernetes.io/version" "app.kubernetes.io/managed-by" "helm.sh/chart" }}
 {{ toYaml . }}
 {{- end }}
+{{- end }}
+
+{{/* Takes the context, and a name that keeps the nodes' services from selecting a Job's pod. A mesh's sidecar would keep that pod running. */}}
+{{- define "minikv.jobMetadata" -}}
+{{- $labels := merge (dict "app.kubernetes.io/name" (last .) "sidecar.istio.io/inject" "false") (include "minikv.labels" (first .) | fromYaml) }}
+{{- dict "labels" $labels "annotations" (dict "linkerd.io/inject" "disabled") | toYaml }}
+{{- end }}
+
+{{/* The official image exists from 1.28. */}}
+{{- define "minikv.kubectlImage" -}}
+{{- $version := regexFind "^v[0-9.]+" .Capabilities.KubeVersion.Version }}
+{{- (.Values.backup).kubectlImage | default (print "registry.k8s.io/kubectl:" (ternary "v1.28.0" $version (semverCompare "<1.28" $version))) }}
 {{- end }}
 
 {{- define "minikv.image" -}}

@@ -26,9 +26,7 @@ spec:
       # The command retries by itself. Another run would add a backup.
       backoffLimit: 0
       template:
-        metadata:
-          # With the nodes' labels, this pod would join their services and their disruption budget.
-          labels: {{- merge (dict "app.kubernetes.io/name" "minikv-backup") (include "minikv.labels" . | fromYaml) | toYaml | nindent 12 }}
+        metadata: {{- include "minikv.jobMetadata" (list . "minikv-backup") | nindent 10 }}
         spec:
           restartPolicy: Never
           automountServiceAccountToken: {{ $tunnel }}
@@ -42,7 +40,7 @@ spec:
           {{- if $tunnel }}
           initContainers:
             - name: tunnel
-              image: {{ $backup.kubectlImage | default (print "registry.k8s.io/kubectl:" (regexFind "^v[0-9.]+" .Capabilities.KubeVersion.Version)) | quote }}
+              image: {{ include "minikv.kubectlImage" . | quote }}
               restartPolicy: Always
               command: [kubectl, port-forward, --address=127.0.0.1, pod/{{ $store }}-0, "9001"]
               resources: {{ toJson $backup.resources }}

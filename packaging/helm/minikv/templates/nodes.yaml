@@ -23,21 +23,23 @@ spec:
   serviceName: {{ $name }}-nodes
   # The first start requires all pods. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: { partition: {{ include "minikv.partition" . }} }
   selector:
     matchLabels: {{- include "minikv.chosen" . | nindent 6 }}
   template:
     metadata:
       labels: {{- merge (include "minikv.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations:
-        checksum/config: {{ include (print $.Template.BasePath "/config.yaml") . | sha256sum }}
+        checksum/config: {{ list (include "minikv.settings" .) .Values.state .Chart.Version | toJson | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
       automountServiceAccountToken: {{ not (empty $kms.serviceAccount) }}
-      {{- with $kms.serviceAccount }}
-      serviceAccountName: {{ . | quote }}
-      {{- end }}
+      # Always set, because Kubernetes restores a removed value from the older field `serviceAccount`.
+      serviceAccountName: {{ $kms.serviceAccount | default "default" | quote }}
       enableServiceLinks: false
       # On SIGTERM, a node transfers its leaderships and finishes in-flight requests.
       terminationGracePeriodSeconds: 45

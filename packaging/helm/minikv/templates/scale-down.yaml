@@ -1,21 +1,21 @@
 {{- /*
 Refuses to stop pods that are members of the cluster. A pod that is ready is a member, so rendering fails at once.
 A hook asks the cluster about pods that are down. It also covers rollbacks, and tools without `lookup`.
+For those, it also refuses to replace the pods while one is down, which `helm upgrade` handles in `_rollout.tpl`.
 */}}
 {{- $name := include "minikv.name" . }}
 {{- $namespace := .Release.Namespace }}
 {{- $replicas := int .Values.replicas }}
 {{- $surplus := list }}
-{{- range untilStep $replicas 5 1 }}{{ $surplus = append $surplus (printf "%s-%d" $name .) }}{{ end }}
-{{- if and $surplus (ne (toString .Values.scaleDownCheck) "false") }}
+{{- /* The list is never empty, because the command needs an argument. */}}
+{{- range untilStep $replicas 6 1 }}{{ $surplus = append $surplus (printf "%s-%d" $name .) }}{{ end }}
+{{- if ne (toString .Values.scaleDownCheck) "false" }}
 {{- $commands := "" }}
 {{- range $pod := reverse $surplus }}
-{{- range ((lookup "v1" "Pod" $namespace $pod).status).conditions }}
-{{- if and (eq .type "Ready") (eq .status "True") }}
+{{- if include "minikv.isReady" (lookup "v1" "Pod" $namespace $pod) }}
 {{- $cluster := printf "kubectl -n %s exec %s-0 -- minikv cluster" $namespace $name }}
 {{- $commands = printf "%s  %s drain %s --wait\n  %s remove %s\n" $commands $cluster $pod $cluster $pod }}
 {{- $commands = printf "%s  kubectl -n %s wait pod/%s --for=condition=Ready=false --timeout=2m\n" $commands $namespace $pod }}
-{{- end }}
 {{- end }}
 {{- end }}
 {{- if and $commands (eq $replicas 1) }}
@@ -24,6 +24,10 @@ A hook asks the cluster about pods that are down. It also covers rollbacks, and 
 {{- fail (printf "replicas=%d would stop members of the cluster. Run these commands, and upgrade again:\n\n%s" $replicas $commands) }}
 {{- end }}
 {{- $current := ((lookup "apps/v1" "StatefulSet" $namespace $name).spec).replicas }}
+{{- /* The pods outlive a StatefulSet that was deleted to enlarge its volumes. */}}
+{{- if not $current }}
+{{- range until 5 }}{{ if lookup "v1" "Pod" $namespace (printf "%s-%d" $name .) }}{{ $current = add1 . }}{{ end }}{{ end }}
+{{- end }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -39,10 +43,7 @@ spec:
   activeDeadlineSeconds: 240
   ttlSecondsAfterFinished: 3600
   template:
-    metadata:
-      # The services must not select this pod, and a sidecar would keep it running.
-      {{- $labels := merge (dict "app.kubernetes.io/name" "minikv-check" "sidecar.istio.io/inject" "false") (include "minikv.labels" . | fromYaml) }}
-      labels: {{- toYaml $labels | nindent 8 }}
+    metadata: {{- include "minikv.jobMetadata" (list . "minikv-check") | nindent 6 }}
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
