@@ -85,6 +85,19 @@ await test("permanently deleting a folder's deleted objects keeps current object
   assert.equal(await content("mixed/dir/long"), undefined);
 });
 
+await test("with versioning suspended, a permanent deletion spares an object that is written meanwhile", async () => {
+  await api.createVersionedBucket("paused");
+  await s3("PUT", "paused/a", "old");
+  await s3("PUT", "paused?versioning", "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>");
+  await s3("DELETE", "paused/a");
+  await visit("buckets/paused/?show=deleted");
+  await select("a");
+  await press("Permanently delete");
+  await page.route(/[?&]delete\b/, (route) => s3("PUT", "paused/a", "new").then(() => route.continue()), { times: 1 });
+  await submit("Permanently delete");
+  assert.deepEqual([await content("paused/a"), await versionKeys("paused", "")], ["new", ["a"]]);
+});
+
 await test("deleting a locked file or version names the lock", async () => {
   await createLockedBucket("deeds");
   for (const text of ["one", "two"]) await s3("PUT", "deeds/deed", text);
@@ -95,6 +108,9 @@ await test("deleting a locked file or version names the lock", async () => {
   await press("Delete");
   await sees(/locked by a legal hold and retention until Jan 1, 2099.*stays stored/, dialog);
   await checkScreen("delete-locked");
+  await submit("Cancel");
+  await press("Rename");
+  await sees("stays stored under its old name", dialog);
   await visit("buckets/deeds/?object=deed");
   await press(panel.getByRole("button", { name: "Permanently delete the version" }).first());
   for (const words of ["cannot be deleted until that ends", "becomes the current one"]) await sees(words, dialog);
@@ -121,6 +137,7 @@ await test("restoring to the time that a version shows restores that version, in
   for (const text of ["v1", "v2", "v3"]) await s3("PUT", "work/times/plan", text);
   await visit("buckets/work/times/?object=plan");
   const shown = await panel.locator(".versions .row span").nth(1).textContent();
+  await sees(await panel.locator(".versions .row span").first().textContent(), panel.locator("dl"));
   await visit("buckets/work/times/?show=rewind&tab=changes");
   await fill({ "Point in time": localTime(Date.parse(shown)) }, page);
   await press("Show");

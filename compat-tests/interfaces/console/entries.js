@@ -36,11 +36,11 @@ await test("a public prefix is a folder, however it is typed", async () => {
 
 await test("an entry that names no folder is rejected, and one without objects is pointed out", async () => {
   await allowAnyone();
-  for (const entry of ["/", "*", " /* ", ""]) {
+  for (const entry of ["/", "*", " /* ", "./public", "s3://site/public", ""]) {
     await fill({ "Limit to prefix": "pubic" }, page);
     await sees("No object matches yet");
     await fill({ "Limit to prefix": entry }, page);
-    await sees("Enter a folder, or select");
+    await sees("Enter a folder such as");
     assert(await button("Save").isDisabled(), entry);
   }
   await checkScreen("empty-prefix");

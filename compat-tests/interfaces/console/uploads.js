@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdirSync, readFileSync, readdirSync, rmSync, utimesSync, writeFileSync } from "node:fs";
 import { gzipSync } from "node:zlib";
-import { api, finish, open } from "./harness/browser.js";
+import { address, api, finish, open, signIn } from "./harness/browser.js";
 import { scratch } from "./harness/server.js";
 import { button, checkScreen, downloaded, eventually, lists, page, press, region, sees, test, visit } from "./harness/user.js";
 
@@ -13,7 +13,6 @@ const uploads = region("Uploads");
 const choose = (files) => page.locator("input[type=file]").first().setInputFiles(files);
 const textFile = (name, data, mimeType = "text/plain") => ({ name, mimeType, buffer: Buffer.from(data) });
 const preview = () => page.locator("pre.preview").textContent();
-const download = async () => readFileSync(await downloaded(() => press("Download")));
 await s3("PUT", "files");
 
 /** Drops files from the disk at the bottom of the window. */
@@ -26,20 +25,21 @@ async function drop(...files) {
   await drag("drop");
 }
 
-await test("an object with a Content-Encoding is previewed and downloaded", async () => {
+await test("an object with a Content-Encoding is previewed as text, and downloaded whole under a fitting name", async () => {
   const text = "Grüße\n".repeat(20_000);
   const [short, long] = [gzipSync("short"), gzipSync(text)];
   for (const [name, stored, shown, saved] of [
-    ["short.txt", short, "short", "short"],
-    ["long.txt", long, text.slice(0, 8192 * 6), text],
-    ["log.gz", short, "short", short],
-    ["mislabeled.txt", "this is not compressed", "this is not compressed", "this is not compressed"],
+    ["short.txt", short, "short", "short.txt.gz"],
+    ["long.txt", long, text.slice(0, 8192 * 6), "long.txt.gz"],
+    ["log.gz", short, "short", "log.gz"],
+    ["mislabeled.txt", "this is not compressed", "this is not compressed", "mislabeled.txt.gz"],
   ]) {
     await s3("PUT", `files/encoded/${name}`, stored, { "content-type": "text/plain", "content-encoding": "gzip" });
     await visit(`buckets/files/encoded/?object=${name}`);
     assert((await preview()) === shown, name);
     assert.equal(await page.getByText("Showing the first").count(), Number(name === "long.txt"), name);
-    assert((await download()).equals(Buffer.from(saved)), name);
+    const [file] = await Promise.all([page.waitForEvent("download"), press("Download")]);
+    assert.deepEqual([file.suggestedFilename(), readFileSync(await file.path())], [saved, Buffer.from(stored)]);
   }
 });
 
@@ -60,7 +60,7 @@ await test("a download during an upload does not ask to leave the page", async (
   await choose([textFile("slow.txt", "slow")]);
   await eventually(() => assert.equal(held.length, 1));
   page.once("dialog", (question) => questions.push(question.type()) && question.accept());
-  assert.equal(String(await download()), "ready");
+  assert.equal(readFileSync(await downloaded(() => press("Download")), "utf8"), "ready");
   assert.deepEqual(questions, []);
   await held[0].continue();
   await sees("1 file uploaded");
@@ -97,6 +97,22 @@ await test("a created folder stays although it is empty", async () => {
   await page.getByRole("heading", { name: "new", exact: true }).waitFor();
   await visit("buckets/files/made/");
   await lists("new/");
+});
+
+await test("Create folder opens the folder for a user who may only upload, even if it exists or cannot be stored", async () => {
+  const Statement = { Effect: "Allow", Action: "s3:PutObject", Resource: ["arn:aws:s3:::files/made/*", "arn:aws:s3:::files/*object"] };
+  await api.admin("PUT", "/admin/v1/policies/uploader", { Statement });
+  await api.admin("POST", "/admin/v1/users", { name: "uma", policies: ["uploader"] });
+  const guest = await open();
+  await signIn(guest, await api.admin("POST", "/admin/v1/access-keys", { user: "uma" }));
+  for (const name of ["elsewhere", "made/new"]) {
+    await guest.goto(`${address}/#/buckets/files/`);
+    for (const label of ["More", "Create folder"]) await button(label, guest).click();
+    await guest.getByLabel("Folder name").fill(name);
+    await guest.keyboard.press("Enter");
+    await guest.waitForURL(`**/files/${name}/`);
+  }
+  await guest.close();
 });
 
 await test("a file that changed or vanished after it was chosen is not reported as a failed connection", async () => {

@@ -141,7 +141,12 @@ async function sendWhole(upload, isRetry = false) {
   }
 }
 
-/** Without a charset, browsers show text in a legacy encoding. Text in ASCII needs none, and other encodings cannot be recognized. @param {File} file */
+/**
+ * Without a charset, browsers show text in a legacy encoding. Text in ASCII needs none, and other encodings cannot be recognized.
+ * A large file whose sample is valid UTF-8 is assumed to continue that way.
+ *
+ * @param {File} file
+ */
 async function contentType(file) {
   if (!/^(text\/[^;]*|application\/(json|(x-)?javascript))$/.test(file.type)) return file.type || "application/octet-stream";
   const sample = await file.slice(0, CHARSET_SAMPLE).arrayBuffer();

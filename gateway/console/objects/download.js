@@ -2,15 +2,17 @@
 
 import { downloadForm, downloadFrame, path } from "../lib/api.js";
 import { baseName, counted } from "../lib/format.js";
-import { AS_STORED, readDecodedStart, readHead, sign, versionQuery } from "../lib/s3.js";
+import { AS_STORED, readHead, sign, versionQuery } from "../lib/s3.js";
 import { tell, tellError } from "../lib/ui.js";
 
 /** The server's limit. */
 const NAME_LIMIT = 1000;
-const COMPRESSED = /\.(gz|tgz|svgz|br|zst|zz)$/i;
+/** The file name endings of each Content-Encoding, the usual one first. */
+const ENDINGS = new Map([["gzip", [".gz", ".tgz", ".svgz"]], ["br", [".br"]], ["zstd", [".zst"]]]);
 
 /**
- * Saves an object as a file. A Content-Encoding is decoded, unless the name promises a compressed file or the content does not match it.
+ * Saves an object's stored bytes, under a name that shows their Content-Encoding. A browser that decodes gzip may silently stop after the
+ * first of several concatenated parts.
  *
  * @param {string} bucket
  * @param {string} key
@@ -18,11 +20,11 @@ const COMPRESSED = /\.(gz|tgz|svgz|br|zst|zz)$/i;
  */
 export async function downloadObject(bucket, key, version) {
   const head = await readHead(bucket, key, version);
-  const isAsStored = "content-encoding" in head && (COMPRESSED.test(key) || !(await readDecodedStart(bucket, key, version, 1)));
-  const name = encodeURIComponent(baseName(key)).replaceAll("'", "%27");
-  const query = { ...versionQuery(version), ...(isAsStored && AS_STORED), "response-content-disposition": `attachment; filename*=UTF-8''${name}` };
-  const url = await sign({ bucket, key, query });
-  downloadFrame(tellError, url);
+  const endings = ENDINGS.get(head["content-encoding"]?.toLowerCase()) ?? [""];
+  const added = endings.some((ending) => key.toLowerCase().endsWith(ending)) ? "" : endings[0];
+  const name = encodeURIComponent(baseName(key) + added).replaceAll("'", "%27");
+  const query = { ...versionQuery(version), ...AS_STORED, "response-content-disposition": `attachment; filename*=UTF-8''${name}` };
+  downloadFrame(tellError, await sign({ bucket, key, query }));
 }
 
 /**

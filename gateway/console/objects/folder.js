@@ -3,16 +3,17 @@
 // Elsewhere: the current objects (`contents`), the deleted ones (`deleted`), and drag and drop (`drop`).
 
 import { html, useRef, useState } from "../vendor/htm-preact.js";
-import { ask, path } from "../lib/api.js";
+import { Refused, ask, path } from "../lib/api.js";
 import { Form } from "../lib/dialogs.js";
 import { visible } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { go, link } from "../lib/route.js";
-import { checksum, folderExists, s3 } from "../lib/s3.js";
-import { Empty, Field, LoadStatus, Menu, Switch, tellError, useLoad } from "../lib/ui.js";
+import { checksum, s3 } from "../lib/s3.js";
+import { Empty, Field, LoadStatus, Menu, Switch, tell, tellError, useLoad } from "../lib/ui.js";
 import { upload } from "../lib/uploads.js";
 import { hasSettings } from "../settings/page.js";
 import { Contents } from "./contents.js";
+import { isPreconditionFailure } from "./copy.js";
 import { Crumbs } from "./crumbs.js";
 import { Deleted } from "./deleted.js";
 import { downloadItems } from "./download.js";
@@ -25,8 +26,14 @@ function NewFolder({ bucket, prefix, close }) {
     const trimmed = name.replace(/^[\s/]+|[\s/]+$/g, "");
     if (!trimmed) throw new Error("Enter a name for the folder.");
     const key = `${prefix}${trimmed}/`;
-    // S3 has no folders. An empty object with the folder's name keeps it listed.
-    if (!(await folderExists(bucket, key))) await s3({ method: "PUT", bucket, key, headers: { "if-none-match": "*", ...(await checksum("")) } });
+    try {
+      // S3 has no folders. An empty object with the folder's name keeps it listed.
+      await s3({ method: "PUT", bucket, key, headers: { "if-none-match": "*", ...(await checksum("")) } });
+    } catch (error) {
+      // A policy may allow only certain files.
+      if (error instanceof Refused && error.code === "AccessDenied") tell("You may not store an empty folder here. It appears with its first upload.");
+      else if (!isPreconditionFailure(error)) throw error;
+    }
     close();
     go(link("buckets", `${bucket}/${key}`));
   };

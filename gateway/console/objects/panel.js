@@ -1,7 +1,7 @@
 // The side panel for one object: preview, properties, tags, versions and actions.
 
 import { html, useEffect, useState } from "../vendor/htm-preact.js";
-import { baseName, bytes, duration, exactTime, visible, withoutTenant } from "../lib/format.js";
+import { baseName, bytes, duration, exactTime, preciseTime, visible } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { link } from "../lib/route.js";
 import { readHead, sign, versionQuery } from "../lib/s3.js";
@@ -16,12 +16,13 @@ import { Tags } from "./tags.js";
 import { Versions } from "./versions.js";
 import { Viewer } from "./viewer.js";
 
-/** @param {{ head: Record<string, string> }} props */
-function Facts({ head }) {
+/** @param {{ head: Record<string, string>, listed?: string }} props `listed` is the object's time in the listing. Unlike the header, it has milliseconds. */
+function Facts({ head, listed }) {
+  const modified = head["last-modified"];
   /** @type {[string, string | undefined][]} */
   const facts = [
     ["Size", bytes(Number(head["content-length"] ?? 0))],
-    ["Last modified", head["last-modified"] && exactTime(head["last-modified"])],
+    ["Last modified", listed && new Date(listed).toUTCString() === modified ? preciseTime(listed) : modified && exactTime(modified)],
     ["ETag", head.etag?.replaceAll('"', "")],
     ["Revision", head["x-minikv-revision"]],
     ["TTL", head["x-minikv-ttl-ms"] && `${duration(Number(head["x-minikv-ttl-ms"]) / 1000)} left`],
@@ -97,9 +98,9 @@ export function ObjectPanel({ bucket, name, lastVersion, can, session, listing, 
           ]}
         />
       </div>
-      <${Facts} head=${head} />
+      <${Facts} head=${head} listed=${version ? undefined : listing.entries?.find(({ key }) => key === name)?.modified} />
       ${session.can.includes("minikv:ManageUsers") &&
-      html`<p><a href=${link("policies", "", { show: "who", resource: `${withoutTenant(bucket)}/${name}` })}>Check who has access</a></p>`}
+      html`<p><a href=${link("policies", "", { show: "who", resource: `${bucket}/${name}` })}>Check who has access</a></p>`}
       <${Metadata} bucket=${bucket} name=${name} head=${head} mayWrite=${mayWrite && !version} changed=${replaced} />
       <${ObjectLock} bucket=${bucket} name=${name} head=${head} can=${can} changed=${reload} />
       ${can.includes("s3:GetObjectTagging") && !version && html`<${Tags} bucket=${bucket} name=${name} mayWrite=${can.includes("s3:PutObjectTagging")} />`}`}

@@ -36,7 +36,8 @@ async function* purge(bucket, { key: prefix, folder }, signal) {
     const deleted = older.length - failures.length;
     for (const [key, state] of hidden) state.isKept ||= failures.some((failure) => failure.key === key);
     const complete = [...hidden.values()].filter(({ marker }) => marker.key !== next?.["key-marker"]);
-    failures.push(...(await remove(complete.filter(({ isKept }) => !isKept).map(({ marker }) => marker))));
+    // While versioning is suspended, a new object would take over the ID "null".
+    failures.push(...(await remove(complete.filter(({ marker, isKept }) => !isKept && marker.id !== "null").map(({ marker }) => marker))));
     for (const { marker } of complete) hidden.delete(marker.key);
     yield { deleted, failures };
     after = folder || hidden.size > 0 ? next : undefined;

@@ -8,6 +8,7 @@ import { TextField } from "../lib/fields.js";
 import { baseName, counted, number, parentFolder, visible } from "../lib/format.js";
 import { tell, tellError, useUnloadWarning, useUnmountSignal } from "../lib/ui.js";
 import { checkPlan, destinationKey, findMerge, runPlan } from "./copy.js";
+import { LockWarning } from "./lock.js";
 import { FolderPicker, splitLocation } from "./picker.js";
 import { describeItems } from "./selection.js";
 
@@ -103,6 +104,7 @@ export function Transfer({ kind, bucket, prefix, items, close, done }) {
   if (plan) return html`<${Progress} title=${title} verb=${verb} plan=${plan} close=${close} done=${done} />`;
   return html`<${Form} title=${title} action=${action} close=${close} send=${send}>
     ${kind === "rename" ? html`<${TextField} label="New name" name="name" value=${baseName(key)} required autofocus />` : html`<${FolderPicker} start=${`${bucket}/${prefix}`} />`}
+    ${kind !== "copy" && html`<${LockWarning} bucket=${bucket} items=${items}>A locked version stays stored under its old name, and counts toward quotas.<//>`}
     <p class="soft">Metadata and tags are kept. So is encryption, unless the destination is another bucket with its own default. Older versions, ACLs, TTLs, retention and legal holds are not carried over.</p>
   <//>
   ${merge &&

@@ -13,12 +13,22 @@ import { readSnapshots } from "../lib/snapshots.js";
 import { tell, useUnmountSignal } from "../lib/ui.js";
 import { Card } from "./card.js";
 
+/**
+ * @param {string} bucket
+ * @param {AbortSignal} signal
+ */
+async function checkDeletable(bucket, signal) {
+  for (let after = ""; after !== null; ) ({ after } = await ask("GET", path`/console/v1/deletable/${bucket}?after=${after}`, undefined, signal));
+}
+
 /** @param {{ bucket: string, close: () => void }} props */
 function Remove({ bucket, close }) {
   const [count, setCount] = useState(0);
+  const [isChecking, setChecking] = useState(false);
   const closed = useUnmountSignal();
   const work = async () => {
-    for (let after = ""; after !== null; ) ({ after } = await ask("GET", path`/console/v1/deletable/${bucket}?after=${after}`, undefined, closed));
+    setChecking(true);
+    await checkDeletable(bucket, closed).finally(() => setChecking(false));
     for (let removed = 0; ; ) {
       const { snapshots, schedule } = await readSnapshots(bucket);
       if (snapshots.length > 0 || schedule) throw new Error("The bucket has snapshots or a snapshot schedule. Remove them on the Snapshots tab first.");
@@ -35,6 +45,7 @@ function Remove({ bucket, close }) {
   };
   return html`<${Confirm} title=${`Delete bucket "${bucket}"?`} action="Permanently delete" word=${bucket} close=${close} work=${work}>
     <p>All objects and versions in the bucket will be permanently deleted. This cannot be undone.</p>
+    ${isChecking && html`<p role="status">Checking that every version can be deleted…</p>`}
     ${count > 0 && html`<p role="status">${count} versions deleted so far</p>`}
   <//>`;
 }

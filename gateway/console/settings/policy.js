@@ -23,7 +23,7 @@ function lacksFolder(entry) {
 function PrefixEffect({ bucket, prefix }) {
   const exists = useLoad(() => folderExists(bucket, prefix), [bucket, prefix]).data;
   const effect = prefix.endsWith("/") ? `Applies to the folder “${visible(prefix)}”.` : `Applies to every name that starts with “${visible(prefix)}”, not only to a folder.`;
-  return exists === false ? `${effect} No object matches yet.` : effect;
+  return [effect, /[*?]/.test(prefix) && "Here, * and ? are not wildcards.", exists === false && "No object matches yet."].filter(Boolean).join(" ");
 }
 
 /** `policy` is missing until the server has found it valid. @param {{ bucket: string, policy?: Policy, entry?: string, mayWrite: boolean, change: (draft: Draft) => void }} props */
@@ -36,7 +36,7 @@ function PublicChoice({ bucket, policy, entry, mayWrite, change }) {
   const type = (/** @type {string} */ entry) => download && choose({ ...download, prefix: toFolder(entry) || download.prefix }, entry);
   const hint = () => {
     if (!download || isWhole) return "Enter a folder to publish only its objects. For wildcards, edit the JSON.";
-    return lacksFolder(entry) ? html`<span class="refused" role="alert">Enter a folder, or select “Whole bucket”.</span>` : html`<${PrefixEffect} bucket=${bucket} prefix=${download.prefix} />`;
+    return lacksFolder(entry) ? html`<span class="refused" role="alert">Enter a folder such as public/, or select “Whole bucket”.</span>` : html`<${PrefixEffect} bucket=${bucket} prefix=${download.prefix} />`;
   };
   return html`<fieldset disabled=${!mayWrite || !policy || !isConvertible(policy.text)}>
     <legend class="soft">Public access that this policy grants:</legend>
@@ -81,7 +81,7 @@ function BucketPolicy({ bucket, access, mayWrite, isAdmin, saved }) {
         <${PublicChoice} bucket=${bucket} policy=${indexes && { text, indexes }} entry=${draft?.entry} mayWrite=${mayWrite} change=${setDraft} />
         ${isValid && text !== data && html`<${AccessPreview} access=${preview} error=${explained.error} />`}
         ${text === data && explained.error && html`<${Failure} error=${explained.error} retry=${explained.reload} />`}
-        ${isAdmin && html`<p><a href=${link("policies", "", { show: "who", resource: `${withoutTenant(bucket)}/file` })}>Check who has access</a></p>`}
+        ${isAdmin && html`<p><a href=${link("policies", "", { show: "who", resource: `${bucket}/file` })}>Check who has access</a></p>`}
       </div>
       <${Field} label="Bucket policy (JSON)">
         <textarea rows=${editorRows(text)} readonly=${!mayWrite} value=${text} spellcheck=${false} placeholder="No policy" aria-invalid=${!isJson} onInput=${(/** @type {any} */ event) => setDraft({ text: event.target.value })}></textarea>

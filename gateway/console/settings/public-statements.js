@@ -20,7 +20,8 @@ const toPattern = (prefix) => `${prefix.replace(/[*?]|\$(?=\{)/g, (sign) => `\${
 /** The folder that a typed entry means, or "" if it names none. Without its slash, "public" would also match "public-secret/". @param {string} entry */
 export function toFolder(entry) {
   const name = entry.replace(/^[\s/]+/, "").replace(/[\s/]*\**\s*$/, "");
-  return name && `${name}/`;
+  const isUrlOrRelative = /:\/\/|(^|\/)\.\.?(\/|$)/.test(name);
+  return name && !isUrlOrRelative ? `${name}/` : "";
 }
 
 /** The form writes the current policy version, in which `${` has a meaning that it lacks in the older one. @param {string} text */
