@@ -118,7 +118,7 @@ await test("a site is added, and a rule replicates to it", async () => {
   await press("Create rule");
   await press("Add tag");
   await checkScreen("replication-form");
-  await submit("Save", { Site: ["backup"], Prefix: "a", "Key 1": "keep", "Value 1": "yes" });
+  await submit("Save", { Site: ["backup"], Prefix: "a", "Key 1": "keep", "Value 1": "yes", "Replicate delete": false });
   await sees("Prefix a, Tag keep=yes");
   await press("Edit rule 1");
   await press("Remove row 1");
