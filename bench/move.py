@@ -36,6 +36,11 @@ def cpu_seconds(lab: Lab) -> list[float]:
     return [minio, minikv, sum(mover) + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])]
 
 
+def peak_mib(lab: Lab) -> int:
+    assert lab.mover
+    return int(Path(f"/proc/{lab.mover.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) >> 10
+
+
 def cost(lab: Lab, run: Callable[[], object]) -> tuple[float, str]:
     before, took = cpu_seconds(lab), seconds(run)
     minio, minikv, command = (now - then for then, now in zip(before, cpu_seconds(lab), strict=True))
@@ -138,10 +143,12 @@ def main() -> None:
 
         for flags in [[], DELETING]:
             empty_minikv(lab)
+            check = seconds(partial(subprocess.run, lab.import_line("--move", "--listen", lab.address, "--dry-run", *flags), env=lab.server.environment, capture_output=True, check=True))
             outage = seconds(partial(switch, lab, *flags))
             until("the check has passed", lambda: '"type":"check"' in lab.output(), 3600, 0.02)
             sweep, text = cost(lab, lambda: lab.finished(36_000))
-            print(f"Move {' '.join(flags[:1])}: {outage:.1f} s without service; the sweep takes {text}, at {plain / sweep:.0%} of the import's rate", flush=True)
+            print(f"Move {' '.join(flags[:1])}: the dry run takes {check:.1f} s; {outage:.1f} s without service; the command's memory peaks at {peak_mib(lab)} MiB")
+            print(f"  The sweep takes {text}, at {plain / sweep:.0%} of the import's rate", flush=True)
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ import hashlib
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import threading
@@ -17,12 +18,13 @@ import traceback
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any
 
 import requests
 
 from faults.accidents.disk import execute
-from harness import HOST, free_port, until
+from harness import HOST, Process, free_port, until
 from other_stores.moving.application import MIB, Unavailable, ask
 from other_stores.moving.lab import DELETING, KEY, SECRET, Lab, client, history, move_pass, started
 
@@ -57,6 +59,11 @@ def add_user(lab: Lab, user: str, statements: Sequence[object]) -> None:
     lab.mc("admin", "user", "add", "old", user, SECRET)
     lab.mc("admin", "policy", "create", "old", user, "policy.json")
     lab.mc("admin", "policy", "attach", "old", user, "--user", user)
+
+
+def make_certificate(certificate: Path, key: Path) -> None:
+    subject = ["-subj", "/CN=test", "-addext", f"subjectAltName=IP:{HOST}"]
+    execute("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", *subject, "-keyout", str(key), "-out", str(certificate))
 
 
 def start_without_sweep(lab: Lab, *arguments: str) -> None:
@@ -285,8 +292,7 @@ def policies_see_the_client_and_are_checked_first(lab: Lab) -> None:
     for user, statements in policies.items():
         add_user(lab, user, statements)
     cert, key_file = str(lab.home / "cert.pem"), str(lab.home / "key.pem")
-    subject = ["-subj", "/CN=front", "-addext", f"subjectAltName=IP:{HOST}"]
-    execute("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", *subject, "-keyout", key_file, "-out", cert)
+    make_certificate(Path(cert), Path(key_file))
     start_without_sweep(lab, "--iam", "--tls-cert", cert, "--tls-key", key_file)
     ann, bob, cyd = (client(f"https://{lab.address}", user, verify=cert) for user in policies)
     denied = [status(ann.get_object, "secret/a"), status(ann.put_object, "secret/a", Body=LARGE), status(ann.list_objects_v2), status(cyd.get_object, "secret/a")]
@@ -364,6 +370,182 @@ def obstacles_are_named_before_anything_changes(lab: Lab) -> None:
     result = lab.finished()
     assert (result["remaining"], result["directories"]) == (["box/left/b: excluded"], []), result
     assert (names(lab.old), names(lab.new)) == (["left/b"], ["a", "a/hidden", "folder/", "line\nbreak"])
+
+
+@test
+def slow_check_precedes_the_move_but_need_not_delay_clients(lab: Lab) -> None:
+    fill(lab, "a")
+    line = b"<Version><Key>huge</Key><VersionId>null</VersionId><Size>1000000000000000</Size></Version>"
+    has_huge_key, may_list = True, threading.Event()
+
+    def rule(_: str, target: str) -> tuple[int, bytes] | None:
+        if "metadata=true" not in target:
+            return None
+        may_list.wait(60)
+        return (200, b"<ListVersionsResult>" + line + b"</ListVersionsResult>") if has_huge_key else None
+
+    def refuses(*flags: str) -> None:
+        may_list.clear()
+        mover = lab.launch_move(*flags)
+        until("the command reacts", lambda: "clients have no service" in lab.output() or "Serving clients" in lab.output(), 60)
+        may_list.set()
+        assert "Serving clients" not in lab.output() and mover.wait(60) == 5 and "box/huge" in lab.output(), lab.output()
+
+    lab.intercept(rule)
+    refuses(*DELETING)
+    # A dry run counts only for its options, and only until another one fails.
+    assert lab.run(*DELETING, "--dry-run", "--exclude=box/huge").returncode == 0
+    refuses(*DELETING)
+    assert lab.run(*DELETING, "--dry-run").returncode == 5
+    refuses(*DELETING, "--exclude=box/huge")
+    assert "box" not in [bucket["Name"] for bucket in lab.new.list_buckets()["Buckets"]]
+    has_huge_key = False
+    assert lab.run(*DELETING, "--dry-run").returncode == 0
+    may_list.clear()
+    lab.start_move(*DELETING)
+    assert status(lab.front.get_object, "a") == 200 and '"type":"check"' not in lab.output()
+    may_list.set()
+    assert lab.finished()["directories"] and sorted(lab.list_records().json()) == ["buckets/box", "run"]
+
+
+@test
+def objects_with_a_clients_key_are_refused(lab: Lab) -> None:
+    fill(lab, "a")
+    certificates = lab.home / ".minio/certs"
+    lab.minio.kill()
+    make_certificate(certificates / "public.crt", certificates / "private.key")
+    with Process(["minio", "server", "--address", lab.source, f"{lab.home}/d{{1...4}}"], lab.home / "tls.log", lab.environment | {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}):
+        secure = client(f"https://{lab.source}", verify=str(certificates / "public.crt"))
+        until("MinIO stores the object", lambda: status(secure.put_object, "secret", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32) == 200, 60)
+    shutil.rmtree(certificates)
+    lab.start_minio()
+    done = lab.run(*DELETING)
+    assert done.returncode == 5 and "SSE-C" in done.stderr and "box/secret" in done.stderr, done
+
+
+@test
+def hidden_objects_are_moved_while_minio_keeps_its_data(lab: Lab) -> None:
+    keys = ["a", "a/b", "a/b/c", "a/deep/er", "a/folder/"]
+    fill(lab, *keys)
+    assert names(lab.old) == ["a"]
+    start_without_sweep(lab)
+    assert [status(lab.front.delete_object, "a"), status(lab.front.delete_bucket)] == [204, 409]
+    lab.start_move()
+    assert lab.finished()["drives_searched"] and names(lab.new) == keys[1:]
+    assert all(lab.new.get_object(Bucket="box", Key=key)["Body"].read() == key.encode() for key in keys[1:])
+    lab.front.delete_object(Bucket="box", Key="a/b")
+    lab.start_move(*DELETING)
+    assert lab.finished()["directories"] and names(lab.new) == keys[2:]
+
+
+@test
+def hidden_objects_keep_their_history(lab: Lab) -> None:
+    fill(lab)
+    lab.old.put_bucket_versioning(Bucket="box", VersioningConfiguration={"Status": "Enabled"})
+    keys, before = ["a/b/written", "a/b", "c/deleted", "d/read", "e/untouched", "a", "c", "d", "e"], set()
+    for key in keys:
+        for body in [b"old", b"new"]:
+            lab.old.put_object(Bucket="box", Key=key, Body=body)
+        if key == "c/deleted":
+            lab.old.delete_object(Bucket="box", Key=key)
+        before |= set(history(lab.old, "box"))
+    done = lab.run()
+    assert done.returncode == 5 and "does not list the versions of box/" in done.stderr, done
+    start_without_sweep(lab, *DELETING)
+    oldest = min((line for line in before if line[0] == "d/read"), key=lambda line: line[2])[1]
+    assert lab.front.get_object(Bucket="box", Key="d/read", VersionId=oldest)["Body"].read() == b"old"
+    assert [status(lab.front.put_object, "a/b/written"), status(lab.front.put_object, "c/deleted")] == [200, 200]
+    lab.start_move(*DELETING)
+    assert lab.finished()["directories"] and len(before) == 19 and before < set(history(lab.new, "box"))
+
+
+@test
+def object_that_stays_hidden_is_reported(lab: Lab) -> None:
+    fill(lab, "a/b", ObjectLockEnabledForBucket=True)
+    assert lab.run(*DELETING, "--dry-run").returncode == 0
+    lab.old.put_object(Bucket="box", Key="a", Body=b"x", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=datetime.now(UTC) + timedelta(days=1))
+    lab.start_move(*DELETING)
+    assert "does not list the versions of box/a/b" in lab.given_up()
+    assert status(lab.front.get_object, "a/b") == 200 and lab.stop_move() == 5
+
+
+@test
+def object_hidden_by_one_that_minio_keeps_is_reported(lab: Lab) -> None:
+    fill(lab)
+    lab.old.put_bucket_versioning(Bucket="box", VersioningConfiguration={"Status": "Enabled"})
+    for key in ["a/b", "a"]:
+        lab.old.put_object(Bucket="box", Key=key)
+    lab.intercept(lambda method, _: (200, b"<DeleteResult><Error><Key>a</Key></Error></DeleteResult>") if method == "POST" else None)
+    lab.start_move(*DELETING)
+    assert "box/a/b: MinIO does not list its versions" in lab.given_up()
+    assert status(lab.front.get_object, "a/b") == 200 and lab.stop_move() == 1
+
+
+@test
+def empty_listing_does_not_prove_that_minio_is_empty(lab: Lab) -> None:
+    fill(lab, "a")
+    # MinIO does this if the first 1,000 keys have pending deletions.
+    lab.intercept(lambda _, target: (200, b"<ListVersionsResult/>") if "metadata=true" in target else None)
+    lab.start_move(*DELETING)
+    assert lab.finished()["directories"] and (names(lab.old), names(lab.new)) == ([], ["a"])
+
+
+@test
+def drives_that_cannot_be_searched_are_reported(lab: Lab) -> None:
+    fill(lab, "a", "a/b")
+    info = {"deploymentID": "id", "servers": [{"drives": [{"path": str(lab.home / "d1"), "uuid": "of another machine"}]}]}
+    lab.intercept(lambda _, target: (200, json.dumps(info).encode()) if target.endswith("/v3/info") else None)
+    lab.start_move()
+    assert not lab.finished()["drives_searched"] and "cannot read MinIO's drives" in lab.output()
+
+
+@test
+def partly_deleted_key_can_be_deleted_later(lab: Lab) -> None:
+    fill(lab)
+    lab.old.put_bucket_versioning(Bucket="box", VersioningConfiguration={"Status": "Enabled"})
+    older = [lab.old.put_object(Bucket="box", Key="a")["VersionId"] for _ in range(3)][:2]
+
+    def rule(method: str, _: str) -> tuple[int, bytes] | None:
+        if method != "POST":
+            return None
+        while older:
+            lab.old.delete_object(Bucket="box", Key="a", VersionId=older.pop())
+        return 200, b"<DeleteResult><Error><Key>a</Key><Message>no</Message></Error></DeleteResult>"
+
+    proxy = lab.intercept(rule)
+    lab.start_move(*DELETING)
+    assert lab.finished()["remaining"] == ["box/a: moved, but MinIO does not delete it: no"]
+    proxy.rule = lambda *_: None
+    lab.start_move(*DELETING)
+    assert lab.finished()["directories"] and len(history(lab.new, "box")) == 3
+
+
+@test
+def bucket_that_ends_during_a_takeover_is_not_copied_again(lab: Lab) -> None:
+    fill(lab, "gone", "last")
+    may_read, has_read_stages, may_take_over = (threading.Event() for _ in range(3))
+    lab.intercept(lambda _, target: None if not target.startswith("/box/last") or may_read.wait(60) else (503, b""))
+    lab.start_move()
+    lab.front.delete_object(Bucket="box", Key="gone")
+    first, lab.mover, lab.address = lab.mover, None, f"{HOST}:{free_port()}"
+    assert first
+
+    def rule(_: str, target: str) -> None:
+        if target.partition("?")[0] == "/":
+            has_read_stages.set()
+            may_take_over.wait(60)
+
+    with first:
+        lab.intercept(rule)
+        second = lab.launch_move()
+        assert has_read_stages.wait(60)
+        second.send_signal(signal.SIGSTOP)
+        may_read.set()
+        until("the first command has finished", lambda: sorted(lab.list_records().json()) == ["buckets/box", "run"], 60)
+        may_take_over.set()
+        second.send_signal(signal.SIGCONT)
+        lab.finished()
+    assert names(lab.new) == ["last"]
 
 
 @test

@@ -1,14 +1,17 @@
 //! Counts the source's objects, and names those that cannot be moved.
 
+use futures::stream::TryStreamExt;
 use indicatif::HumanBytes;
 use minikv_base::env::clock;
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::output::visible;
 
-use super::Mover;
+use super::key::History;
 use super::ledger::Stage;
 use super::locks::path;
 use super::progress::Amount;
+use super::unlisted::Search;
+use super::{Mover, MovingBucket};
 use crate::import::attributes::Attributes;
 use crate::import::listing::{BucketListing, Key, Version};
 use crate::import::report::versions;
@@ -61,6 +64,8 @@ struct Census {
     all: Amount,
     locked: Tally,
     encrypted: Tally,
+    /// A key whose versions MinIO will never list.
+    unlisted: Option<String>,
     /// The size and the path of the key with the largest history.
     largest: (u64, String),
 }
@@ -100,14 +105,16 @@ impl Census {
     }
 }
 
-impl Mover<'_> {
+impl<'a> Mover<'a> {
+    pub(super) fn unfinished(&self) -> Vec<&MovingBucket<'a>> {
+        let buckets = self.buckets.values();
+        Vec::from_iter(buckets.filter(|it| it.stage.get() < Some(Stage::Moved)))
+    }
+
     /// Counts the objects for the progress display. Fails if some cannot be moved, unless the check has passed before.
-    pub(super) async fn check(&self) -> Result<(), Failure> {
+    pub(super) async fn check(&self, buckets: &[&MovingBucket<'a>]) -> Result<(), Failure> {
         let (mut census, output) = (Census::default(), self.import.output);
-        let unfinished = self.buckets.values();
-        let unfinished =
-            Vec::from_iter(unfinished.filter(|it| it.stage.get() < Some(Stage::Moved)));
-        for bucket in &unfinished {
+        for bucket in buckets {
             let listing = BucketListing {
                 with_details: true,
                 ..self.source_listing(bucket.name)
@@ -122,14 +129,25 @@ impl Mover<'_> {
                 }
             }
         }
+        let mut unchecked = buckets.to_vec();
+        unchecked.retain(|it| it.stage.get() < Some(Stage::Checked));
+        for bucket in &unchecked {
+            let mut unlisted = self.unlisted(bucket, Search::BelowObjects);
+            while let Some(History { key, is_partial }) = unlisted.try_next().await? {
+                census.add(bucket.name, &key);
+                if is_partial && self.deletable_parent(bucket, &key.name).await?.is_none() {
+                    census.unlisted = Some(visible(&path(bucket.name, &key.name)));
+                    break;
+                }
+            }
+        }
         self.progress.set_total(census.all);
-        if unfinished
-            .iter()
-            .all(|it| it.stage.get() >= Some(Stage::Checked))
-        {
+        if unchecked.is_empty() {
             return Ok(());
         }
-        let mut obstacles = Vec::new();
+        let mut obstacles = Vec::from_iter(census.unlisted.iter().map(|key| {
+            format!("MinIO does not list the versions of {key} while its folder is also an object; rename it, or let --delete-source delete that object")
+        }));
         if let Some(keys) = census.encrypted.text() {
             obstacles.push(format!("only clients can read keys that use SSE-C: {keys}"));
         }
@@ -164,6 +182,6 @@ impl Mover<'_> {
                 self.set_stage(bucket, Stage::Checked, None).await?;
             }
         }
-        Ok(())
+        self.forget_dry_run().await
     }
 }

@@ -10,15 +10,17 @@
 //! Always true: the bucket's own record stays, so none of its keys is ever copied again.
 
 use futures::future::try_join_all;
+use futures::stream::{StreamExt, TryStreamExt};
 use http::Method;
 use minikv_client::ClientCall;
 use minikv_client::exit::{Exit, Failure};
 use minikv_model::object::moving::MovePhase;
 
 use super::ledger::{KeySums, Stage, Verified};
+use super::sweep::WINDOW;
+use super::unlisted::Search;
 use super::{Mover, MovingBucket};
 use crate::import::listing::BucketListing;
-use crate::import::transfer::at_source;
 
 impl<'a> Mover<'a> {
     /// Lets all interfaces use the bucket.
@@ -72,12 +74,13 @@ impl<'a> Mover<'a> {
     pub(super) async fn reopen(&self, bucket: &MovingBucket<'a>) -> Result<(), Failure> {
         // An earlier attempt may have recorded keys that are excluded now.
         self.ledger.forget_keys(bucket.name).await?;
-        let (mut keys, mut found) = (self.source_listing(bucket.name).keys(), KeySums::default());
+        let keys = self.listed(bucket);
+        let keys = keys.chain(self.unlisted(bucket, Search::BelowObjects));
+        let (mut pages, mut found) = (keys.map_ok(|it| it.key).chunks(WINDOW), KeySums::default());
         // The sums include excluded keys if they were not excluded then.
         let mut with_excluded = KeySums::default();
-        while let mut page = keys.next_page().await.map_err(at_source)?
-            && !page.is_empty()
-        {
+        while let Some(page) = pages.next().await {
+            let mut page = page.into_iter().collect::<Result<Vec<_>, _>>()?;
             page.retain(|key| bucket.sums.borrow().has_set_of(&key.name));
             page.iter().for_each(|key| with_excluded.add(key));
             page.retain(|key| !self.args.excludes(bucket.name, &key.name));

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures::future::Either;
-use futures::stream::{self, StreamExt};
+use futures::stream::{self, StreamExt, TryStreamExt};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use minikv_base::env::clock::{self, Instant};
@@ -16,9 +16,11 @@ use minikv_model::object::moving::{MergedListing, MoveNeed, MoveStep, ReadRights
 use minikv_service::outbound::client::Outgoing;
 use tokio::sync::{mpsc, oneshot};
 
+use super::key::History;
 use super::locks::path;
 use super::page::MergedPage;
 use super::progress::Amount;
+use super::unlisted::Search;
 use super::{Mover, MovingBucket};
 use crate::import::transfer::{at_source, length};
 
@@ -149,7 +151,21 @@ impl<'a> Mover<'a> {
                     max: 1,
                     ..MergedListing::default()
                 };
-                if !self.merge(bucket, &listing).await?.entries.is_empty() {
+                let has_keys = async || {
+                    let page = self.merge(bucket, &listing).await;
+                    page.map(|page| !page.entries.is_empty())
+                };
+                if has_keys().await? {
+                    return Ok(Supply::NotEmpty);
+                }
+                let mut unlisted = self.unlisted(bucket, Search::BelowObjects);
+                while let Some(History { key, .. }) = unlisted.try_next().await? {
+                    if !self.is_moved(bucket, &key.name).await? {
+                        return Ok(Supply::NotEmpty);
+                    }
+                }
+                // The sweep may have moved or uncovered a key meanwhile.
+                if has_keys().await? {
                     return Ok(Supply::NotEmpty);
                 }
                 self.end_bucket(bucket).await?;
@@ -168,15 +184,18 @@ impl<'a> Mover<'a> {
         let from_source = async || self.read_source(bucket, key, rights, request).await;
         let head = self.head_at_source(bucket, key).await?;
         let mut listed = None;
-        let mut is_large = head
+        let mut must_not_wait = head
             .as_ref()
             .is_some_and(|head| self.room.is_short() || length(head) > Some(MAX_WAIT.bytes));
-        if !is_large {
+        if !must_not_wait {
             let history = self.history_at_source(bucket, key, head).await?;
-            let amount = Amount::of(listed.insert(history));
-            is_large = amount.bytes > MAX_WAIT.bytes || amount.versions > MAX_WAIT.versions;
+            let amount = Amount::of(&history.key);
+            listed = (!history.is_partial).then_some(history.key);
+            must_not_wait = history.is_partial
+                || amount.bytes > MAX_WAIT.bytes
+                || amount.versions > MAX_WAIT.versions;
         }
-        if is_large && let Some(supply) = from_source().await? {
+        if must_not_wait && let Some(supply) = from_source().await? {
             return Ok(supply);
         }
         let is_at_source = listed.as_ref().is_none_or(|key| !key.versions.is_empty());

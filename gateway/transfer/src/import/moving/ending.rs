@@ -1,12 +1,15 @@
 //! Says what the move has achieved, and what the operator does next.
 //!
-//! Always true: MinIO's directories are named only if it is the move's source, and lists no version in any bucket.
+//! Always true: MinIO's directories are named only if it is the move's source, lists no version in any bucket,
+//! and has no object on the drives that the command can read.
 
+use futures::stream::TryStreamExt;
 use indicatif::HumanBytes;
 use minikv_client::exit::{Exit, Failure};
 
-use super::source::another_source;
+use super::source::{another_source, drives};
 use super::sweep::Remains;
+use super::unlisted::{Search, can_search};
 use super::{Mover, MovingBucket};
 use crate::import::listing::BucketListing;
 use crate::import::passes::bucket_names;
@@ -41,7 +44,14 @@ impl Mover<'_> {
                 ..self.source_listing("")
             };
             let page = listing.page(None).await.map_err(at_source)?;
-            refilled.extend((!page.lines.is_empty()).then_some(bucket));
+            let mut has_objects = !page.lines.is_empty();
+            if let Some(moved) = self.buckets.get(bucket.as_str())
+                && !has_objects
+            {
+                let mut unlisted = self.unlisted(moved, Search::Everywhere);
+                has_objects = unlisted.try_next().await?.is_some();
+            }
+            refilled.extend(has_objects.then_some(bucket));
         }
         let info = self.source_info().await?;
         let is_from_here =
@@ -53,15 +63,12 @@ impl Mover<'_> {
             if !self.buckets.get(name.as_str()).is_some_and(is_from_here) {
                 left.push(format!("bucket {name}: not moved"));
             } else if refilled.contains(&name) {
-                left.push(format!("bucket {name}: it has objects again"));
+                left.push(format!("bucket {name}: it is not empty"));
             }
         }
         let mut directories = Vec::new();
         if deletes && left.is_empty() && self.args.exclude.is_empty() {
-            let servers = info["servers"].as_array().into_iter().flatten();
-            let drives =
-                servers.flat_map(|server| server["drives"].as_array().into_iter().flatten());
-            for drive in drives.filter_map(|drive| drive["endpoint"].as_str()) {
+            for drive in drives(&info).filter_map(|drive| drive["endpoint"].as_str()) {
                 let folders = names.iter().map(String::as_str).chain([".minio.sys"]);
                 directories.extend(folders.map(|folder| format!("{drive}/{folder}")));
             }
@@ -81,10 +88,17 @@ impl Mover<'_> {
         } else if !deletes {
             text += "\nMinIO has kept its objects. To delete them, run the command again with --delete-source.";
         }
+        let is_searched = can_search(&info);
+        if !is_searched && directories.is_empty() {
+            text += "\nThis command cannot read MinIO's drives, so it has not moved an object such as a/b if MinIO still has the object a. Search for those first (docs/guides/import.md#hidden-objects).";
+        }
         text += "\nStop this command, and restart minikv on the address of --listen.";
         if !directories.is_empty() {
             text += "\nMinIO is empty. Stop it, and remove these directories and no others:";
             text += &lines(&directories);
+            if !is_searched {
+                text += "\nThis command cannot read them, so first check that the buckets' directories hold no files.";
+            }
         }
         let json = || {
             serde_json::json!({
@@ -93,6 +107,7 @@ impl Mover<'_> {
                 "bytes": moved.bytes,
                 "remaining": left,
                 "directories": directories,
+                "drives_searched": is_searched,
             })
         };
         self.import

@@ -20,9 +20,11 @@ use super::ledger::{HIDDEN_RECORDS, Stage, Verified};
 use super::locks::path;
 use super::{Mover, MovingBucket};
 use crate::import::attributes::Attributes;
+use crate::import::documents::parsed;
 use crate::import::headers;
 use crate::import::history::HistoryPlan;
 use crate::import::listing::{BucketListing, Key, Version};
+use crate::import::settings::get;
 use crate::import::transfer::{
     Copied, Current, ImportedVersion, VersionCopier, at_source, etag_of, is_transient, length,
 };
@@ -31,9 +33,17 @@ use crate::import::transfer::{
 /// until this time, in 2099, which is then removed.
 pub const SHIELD_UNTIL_MS: u64 = 4_070_908_807_000;
 pub const BYPASS: &str = "x-amz-bypass-governance-retention";
+const DELETE_MARKER: &str = "x-amz-delete-marker";
 const MAX_ATTEMPTS: u32 = 3;
 /// Above this size, reading the source again is faster than computing an MD5.
 const MAX_MD5_BYTES: u64 = 1 << 20;
+
+/// What the source shows of a key.
+pub struct History {
+    pub key: Key,
+    /// Whether it may have older versions, which MinIO does not list (`unlisted`).
+    pub is_partial: bool,
+}
 
 fn differs(what: &str) -> Failure {
     Failure::new(Exit::Failure, format!("the copy differs: {what}"))
@@ -87,7 +97,7 @@ impl<'a> Mover<'a> {
         let response = self.import.source.relay(call).await.map_err(at_source)?;
         let (head, _) = response.into_parts();
         let code = headers::text(&head.headers, "x-minio-error-code").unwrap_or_default();
-        let is_marker = head.headers.contains_key("x-amz-delete-marker");
+        let is_marker = head.headers.contains_key(DELETE_MARKER);
         match (head.status, code) {
             _ if is_marker => Ok(Some(head.headers)),
             (StatusCode::NOT_FOUND, "NoSuchKey") => Ok(None),
@@ -109,13 +119,18 @@ impl<'a> Mover<'a> {
         bucket: &MovingBucket<'a>,
         key: &str,
         head: Option<HeaderMap>,
-    ) -> Result<Key, Failure> {
-        let (name, mut versions) = (key.to_owned(), Vec::new());
+    ) -> Result<History, Failure> {
+        let (name, mut versions, mut is_partial) = (key.to_owned(), Vec::new(), false);
         if let Some(head) = head {
             let listing = self.source_listing(bucket.name);
             versions = listing.versions_of(key).await.map_err(at_source)?;
-            // MinIO does not list `a/b` if `a` is also an object.
-            if versions.is_empty() && !etag_of(&head).is_empty() {
+            let is_object = !etag_of(&head).is_empty();
+            if versions.is_empty() && (is_object || head.contains_key(DELETE_MARKER)) {
+                let versioning = get(self.import.source, bucket.name, "versioning").await;
+                let versioning = parsed(&versioning.map_err(at_source)?);
+                is_partial = versioning.is_none_or(|it| !it.text_of("Status").is_empty());
+            }
+            if versions.is_empty() && is_object {
                 let id = headers::text(&head, "x-amz-version-id").unwrap_or("null");
                 versions.push(Version {
                     id: id.to_owned(),
@@ -128,7 +143,13 @@ impl<'a> Mover<'a> {
             }
         }
         self.confirm_source(bucket).await?;
-        Ok(Key { name, versions })
+        let key = Key { name, versions };
+        Ok(History { key, is_partial })
+    }
+
+    async fn history(&self, bucket: &MovingBucket<'a>, key: &str) -> Result<History, Failure> {
+        let head = self.head_at_source(bucket, key).await?;
+        self.history_at_source(bucket, key, head).await
     }
 
     /// `listed` is the key's history at the source, if it is known. The sweep passes its `turn`, which is released after the copy.
@@ -141,10 +162,19 @@ impl<'a> Mover<'a> {
     ) -> Result<Verified, Failure> {
         let path = path(bucket.name, name);
         let _lock = self.locks.lock(path.clone()).await;
-        let _not_ended = bucket.ending.read().await;
         if let Some(verified) = self.ledger.verified(bucket.name, name).await? {
             return Ok(verified);
         }
+        if listed.is_none() && bucket.stage.get() < Some(Stage::Moved) {
+            let history = Box::pin(self.history(bucket, name)).await?;
+            if history.is_partial {
+                // This moves another key, so it must not hold `ending`.
+                Box::pin(self.uncover(bucket, name)).await?;
+            } else {
+                listed = Some(history.key);
+            }
+        }
+        let _not_ended = bucket.ending.read().await;
         if bucket.stage.get() >= Some(Stage::Moved) {
             return Ok(Verified::default());
         }
@@ -152,10 +182,7 @@ impl<'a> Mover<'a> {
         let key = loop {
             let key = match listed.take() {
                 Some(key) => key,
-                None => {
-                    let head = self.head_at_source(bucket, name).await?;
-                    self.history_at_source(bucket, name, head).await?
-                }
+                None => Box::pin(self.history(bucket, name)).await?.key,
             };
             match Box::pin(self.copy(bucket, &key, attempt == 1)).await {
                 Ok(()) => break key,

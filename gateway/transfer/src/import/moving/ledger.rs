@@ -269,15 +269,20 @@ impl<'a> Ledger<'a> {
             .map(drop)
     }
 
+    pub async fn delete_all(&self, prefix: &str) -> Result<(), Failure> {
+        let mut after = String::new();
+        while let names = Vec::from_iter(self.page(prefix, &after).await?.into_keys())
+            && let Some(last) = names.last()
+        {
+            after.clone_from(last);
+            self.delete(names).await?;
+        }
+        Ok(())
+    }
+
     pub async fn forget_keys(&self, bucket: &str) -> Result<(), Failure> {
         for kind in [KEY_RECORDS, HIDDEN_RECORDS] {
-            let (prefix, mut after) = (record_name(kind, bucket, ""), String::new());
-            while let names = Vec::from_iter(self.page(&prefix, &after).await?.into_keys())
-                && let Some(last) = names.last()
-            {
-                after.clone_from(last);
-                self.delete(names).await?;
-            }
+            self.delete_all(&record_name(kind, bucket, "")).await?;
         }
         Ok(())
     }

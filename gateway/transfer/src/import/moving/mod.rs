@@ -14,6 +14,7 @@
 mod check;
 mod closing;
 mod demand;
+mod dry_run;
 mod ending;
 mod front;
 mod key;
@@ -27,6 +28,7 @@ mod room;
 mod source;
 mod start;
 mod sweep;
+mod unlisted;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -37,6 +37,12 @@ pub fn another_source() -> Failure {
     .fix(fix)
 }
 
+/// The drives in a response of `source_info`.
+pub fn drives(info: &Value) -> impl Iterator<Item = &Value> {
+    let servers = info["servers"].as_array().into_iter().flatten();
+    servers.flat_map(|server| server["drives"].as_array().into_iter().flatten())
+}
+
 impl<'a> Mover<'a> {
     pub(super) async fn source_info(&self) -> Result<Value, Failure> {
         let info = self
@@ -101,8 +107,11 @@ impl<'a> Mover<'a> {
         }
     }
 
-    /// Stops the source from expiring objects or reporting deletions.
+    /// Stops the source from expiring objects or reporting deletions, once the bucket's move has begun.
     pub(super) async fn prepare_source(&self, bucket: &MovingBucket<'a>) -> Result<(), Failure> {
+        if self.import.args.dry_run || bucket.stage.get().is_none() {
+            return Ok(());
+        }
         let prepare = async || {
             let (name, source) = (bucket.name, self.import.source);
             self.confirm_source(bucket).await?;

@@ -1,7 +1,8 @@
 //! What happens between MinIO's restart and the first request. Clients wait meanwhile.
 //!
 //! Always true:
-//! * its time does not depend on the number of objects;
+//! * a bucket's move begins only after its objects have been checked;
+//! * after a dry run, the time does not depend on the number of objects;
 //! * a move that has begun starts again without the source.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use minikv_model::object::moving::MovePhase;
 use minikv_state::cluster_version::ClusterVersion;
 
 use super::ledger::{BucketRecord, HIDDEN_RECORDS, KeySums, Stage};
+use super::unlisted::can_search;
 use super::{Mover, MovingBucket};
 use crate::import::bucket::Inspected;
 use crate::import::listing::BucketListing;
@@ -25,8 +27,8 @@ use crate::import::passes::Import;
 use crate::import::report::NotCopied;
 use crate::import::transfer::{VersionCopier, at_source};
 
-/// How long clients wait for the check of the source's objects. A longer one runs while they are served.
-const CHECK_TIME: Duration = Duration::from_secs(2);
+/// After this time, a restart continues without the source, and a check explains why clients wait.
+const PATIENCE: Duration = Duration::from_secs(2);
 const AT_ONCE: usize = 8;
 
 /// The buckets whose move has begun, and those that the command selects.
@@ -43,7 +45,7 @@ pub async fn bucket_names(
         })?
     } else {
         // If the source is down, `ending` names the buckets that this omits.
-        let names = timeout(CHECK_TIME, import.source_buckets()).await;
+        let names = timeout(PATIENCE, import.source_buckets()).await;
         names.ok().and_then(Result::ok).unwrap_or_default()
     };
     let is_known = |name: &str| names.iter().chain(records.keys()).any(|it| it == name);
@@ -60,12 +62,15 @@ pub async fn bucket_names(
 }
 
 impl<'a> Mover<'a> {
-    /// Sets up the buckets whose move has not begun. Returns whether their objects have been checked.
+    /// Sets up the buckets whose move has not begun. Returns whether it has checked all objects itself.
     pub(super) async fn start(
         &self,
         identities: impl AsyncFnOnce() -> Result<(), Failure>,
     ) -> Result<bool, Failure> {
         let is_dry_run = self.import.args.dry_run;
+        if is_dry_run {
+            self.forget_dry_run().await?;
+        }
         let new = self.buckets.values().filter(|it| it.stage.get().is_none());
         let new = Vec::from_iter(new);
         let is_first = new.len() == self.buckets.len();
@@ -77,7 +82,12 @@ impl<'a> Mover<'a> {
                 let some = some.iter().map(|bucket| self.inspect(bucket, &deployment));
                 inspected.extend(futures::future::try_join_all(some).await?);
             }
-            minio::warn_of_hidden_objects(self.import.output);
+            if !can_search(&self.source_info().await?) {
+                self.import.output.hint(
+                    "this command cannot read MinIO's drives, so it finds an object such as a/b only after --delete-source has deleted the object a",
+                    "run it on MinIO's machine as MinIO's user, or search for such objects (docs/guides/import.md#hidden-objects)",
+                );
+            }
             minio::warn_of_leading_slashes(self.import.output);
         }
         if is_first || is_dry_run {
@@ -85,9 +95,12 @@ impl<'a> Mover<'a> {
         }
         let mut is_checked = false;
         if is_dry_run {
-            self.check().await?;
-        } else if is_first && let Ok(checked) = timeout(CHECK_TIME, self.check()).await {
-            is_checked = checked.map(|()| true)?;
+            self.check(&self.unfinished()).await?;
+        } else if let unchecked = self.without_dry_run(&new).await?
+            && !unchecked.is_empty()
+        {
+            self.check_while_clients_wait(&unchecked).await?;
+            is_checked = unchecked.len() == self.buckets.len();
         }
         if is_first {
             identities().await?;
@@ -106,7 +119,8 @@ impl<'a> Mover<'a> {
             return Err(failure);
         }
         if is_dry_run {
-            note("The move can start. Nothing was changed.");
+            self.record_dry_run(&new).await?;
+            note("The move can start, within 24 hours and with the same options.");
             return Ok(true);
         }
 
@@ -131,6 +145,18 @@ impl<'a> Mover<'a> {
             }
         }
         Ok(is_checked)
+    }
+
+    async fn check_while_clients_wait(&self, buckets: &[&MovingBucket<'a>]) -> Result<(), Failure> {
+        let mut check = Box::pin(self.check(buckets));
+        if let Ok(checked) = timeout(PATIENCE, &mut check).await {
+            return checked;
+        }
+        let what = "clients have no service until the objects are checked, because no --dry-run with these options has passed in the last 24 hours";
+        let instead = "stop this command, restart MinIO on its old address, and do a dry run first";
+        let Import { bar, output, .. } = self.import;
+        bar.suspend(|| output.hint(what, instead));
+        check.await
     }
 
     pub(super) async fn set_stage(

@@ -15,9 +15,11 @@ use minikv_model::object::moving::REPORT_RECORD;
 use tokio::sync::mpsc;
 
 use super::check::has_compliance_lock;
+use super::key::History;
 use super::ledger::{KeySums, Stage};
 use super::locks::path;
 use super::progress::Amount;
+use super::unlisted::{Histories, Search};
 use super::{Mover, MovingBucket};
 use crate::import::iam::IamImport;
 use crate::import::keys::blocks_all_keys;
@@ -125,7 +127,8 @@ impl<'a> Mover<'a> {
             }
         }
         if !is_checked {
-            self.persist(async || self.check().await).await?;
+            self.persist(async || self.check(&self.unfinished()).await)
+                .await?;
         }
         self.persist(async || self.check_layout().await).await?;
         self.persist(async || self.record_check().await).await?;
@@ -171,7 +174,18 @@ impl<'a> Mover<'a> {
         });
         let moved_before = self.progress.moved.get().versions;
         if bucket.stage.get() < Some(Stage::Emptied) {
-            self.visit_all(bucket, &remains).await?;
+            self.visit_all(bucket, self.listed(bucket), &remains)
+                .await?;
+            if !bucket.has_shrunk.get() && !remains.borrow().may_change {
+                let is_empty = self.args.delete_source && remains.borrow().count == 0;
+                let search = if is_empty {
+                    Search::Everywhere
+                } else {
+                    Search::BelowObjects
+                };
+                self.visit_all(bucket, self.unlisted(bucket, search), &remains)
+                    .await?;
+            }
         }
         let mut remains = remains.into_inner();
         if bucket.has_shrunk.take() {
@@ -198,17 +212,13 @@ impl<'a> Mover<'a> {
         Ok(remains)
     }
 
-    async fn visit_all(
-        &self,
-        bucket: &MovingBucket<'a>,
-        remains: &RefCell<Remains>,
-    ) -> Result<(), Failure> {
+    pub(super) fn listed<'b>(&'b self, bucket: &'b MovingBucket<'a>) -> Histories<'b> {
         let listing = BucketListing {
             // They show locks, and save a request for the tags of each version.
             with_details: true,
             ..self.source_listing(bucket.name)
         };
-        let keys = stream::try_unfold(listing.keys(), async |mut keys| {
+        let keys = stream::try_unfold(listing.keys(), move |mut keys| async move {
             let key = keys.next().await;
             self.confirm_source(bucket).await?;
             let key = key.map_err(at_source)?;
@@ -217,6 +227,17 @@ impl<'a> Mover<'a> {
                 _ => Ok(key.map(|key| (key, keys))),
             }
         });
+        let is_partial = false;
+        keys.map_ok(move |key| History { key, is_partial })
+            .boxed_local()
+    }
+
+    async fn visit_all(
+        &self,
+        bucket: &MovingBucket<'a>,
+        keys: Histories<'_>,
+        remains: &RefCell<Remains>,
+    ) -> Result<(), Failure> {
         let visits =
             keys.map(async |key| Ok::<_, Failure>(self.visit(bucket, key?, remains).await));
         let mut result = Ok(());
@@ -255,12 +276,17 @@ impl<'a> Mover<'a> {
     async fn visit(
         &self,
         bucket: &MovingBucket<'a>,
-        key: Key,
+        History { key, is_partial }: History,
         remains: &RefCell<Remains>,
     ) -> Option<Key> {
         let keep = |why: &str| remains.borrow_mut().add(bucket.name, &key.name, why);
         if self.args.excludes(bucket.name, &key.name) {
             keep("excluded");
+            return None;
+        }
+        if is_partial {
+            keep("MinIO does not list its versions while its folder is also an object");
+            remains.borrow_mut().missing += 1;
             return None;
         }
         let moved = async {
