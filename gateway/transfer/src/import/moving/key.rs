@@ -55,6 +55,14 @@ pub fn may_be_in_minio(key: &str) -> bool {
     folders.all(|name| !name.is_empty() && ![".", ".."].contains(&name.trim()))
 }
 
+/// Whether the writes and the reads prove that minikv has exactly this history. The first write fails if
+/// the key has a copy, each later one is conditional on its predecessor, and the times fix their order.
+fn is_plain(versions: &[Version]) -> bool {
+    !versions.is_empty()
+        && versions.iter().all(|version| !version.is_marker)
+        && versions.is_sorted_by(|newer, older| newer.modified_ms > older.modified_ms)
+}
+
 async fn each_part(
     client: &CliClient,
     mut body: ResponseBody,
@@ -192,6 +200,9 @@ impl<'a> Mover<'a> {
         };
         let is_for_request = turn.is_none();
         drop(turn);
+        if !is_for_request {
+            self.ledger.wait_for_others().await;
+        }
         let (verified, was_hidden) = (Verified::of(&key.versions), self.hidden.remove(&path));
         let recorded = self
             .ledger
@@ -221,10 +232,9 @@ impl<'a> Mover<'a> {
             ..self.source_listing(bucket.name)
         };
         let name = key.name.as_str();
-        // A single object is written only if the key is absent, so it needs no listing.
-        let is_single = matches!(&key.versions[..], [only] if !only.is_marker);
+        let needs_listings = !(is_first_attempt && is_plain(&key.versions));
         let mut here = Vec::new();
-        if !(is_single && is_first_attempt) {
+        if needs_listings {
             here = listing.versions_of(name).await?;
         }
         let plan = HistoryPlan::preserving(&key.versions, &here);
@@ -262,7 +272,7 @@ impl<'a> Mover<'a> {
                 return Err(differs("minikv has returned other data than MinIO"));
             }
         }
-        if !is_single {
+        if needs_listings {
             let here = listing.versions_of(name).await?;
             let pairs = HistoryPlan::preserving(&key.versions, &here).pairs;
             if pairs.len() != key.versions.len() || !pairs.iter().map(|it| it.1).eq(&here) {

@@ -1,11 +1,12 @@
 //! The records of a move. The server stores them, and concurrent calls share one request.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use http::Method;
-use minikv_base::env::clock;
+use minikv_base::env::clock::{self, Instant};
 use minikv_client::body::CallBody;
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::{CliClient, ClientCall};
@@ -23,6 +24,7 @@ use crate::import::listing::{Key, Version};
 /// Begins the name of the record of a deleted key whose delete marker is not copied yet.
 pub const HIDDEN_RECORDS: &str = "hidden/";
 const MAX_RESPONSE: usize = 64 << 20;
+const GATHER_TIME: Duration = Duration::from_millis(50);
 const DIGEST_LEN: usize = 16;
 /// A record holds at most 16 KiB.
 const MAX_DIGESTS: usize = 1_000;
@@ -126,6 +128,7 @@ pub struct Ledger<'a> {
     /// The call that is collecting changes and reads, and the turn to send it. Reads have their
     /// own, so that they do not wait for an fsync.
     lanes: [(RefCell<Rc<SharedCall>>, Mutex<()>); 2],
+    gathers_until: Cell<Instant>,
 }
 
 impl<'a> Ledger<'a> {
@@ -135,6 +138,7 @@ impl<'a> Ledger<'a> {
             run: OnceCell::new(),
             is_replaced: Notify::new(),
             lanes: Default::default(),
+            gathers_until: Cell::new(clock::now()),
         }
     }
 
@@ -176,6 +180,14 @@ impl<'a> Ledger<'a> {
         });
         let records = result.await.as_ref().map_err(Clone::clone)?;
         Ok(records.get(name).cloned())
+    }
+
+    /// Lets writes that are not urgent share one request and one fsync.
+    pub async fn wait_for_others(&self) {
+        if self.gathers_until.get() <= clock::now() {
+            self.gathers_until.set(clock::now() + GATHER_TIME);
+        }
+        clock::sleep_until(self.gathers_until.get()).await;
     }
 
     /// Makes any other command that moves buckets to this store stop.

@@ -32,7 +32,7 @@ use crate::import::transfer::{at_source, is_transient};
 pub const WINDOW: usize = 1_000;
 const PAUSE: Duration = Duration::from_secs(2);
 /// Each batch of deletions needs a check of the store's redundancy, so a small one waits for more keys.
-const BATCH_INTERVAL: Duration = Duration::from_millis(250);
+const BATCH_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_DELETING_PASSES: u32 = 4;
 
 /// What a pass has left at the source.
@@ -244,10 +244,12 @@ impl<'a> Mover<'a> {
         // A copy is not canceled after an error, because it could then arrive when its key is unlocked.
         let consume = async |visited: minikv_base::env::task::Outputs<_>| {
             let deletable = visited.try_filter_map(async |key| Ok(key));
-            let mut batches = std::pin::pin!(deletable.ready_chunks(WINDOW));
-            while let Some(batch) = batches.next().await {
-                let (mut keys, next_at) = (Vec::new(), clock::now() + BATCH_INTERVAL);
-                for key in batch {
+            let mut deletable = std::pin::pin!(deletable.fuse());
+            while let Some(first) = deletable.next().await {
+                let more = deletable.by_ref().take_until(clock::sleep(BATCH_INTERVAL));
+                let more: Vec<_> = more.take(WINDOW / 2).collect().await;
+                let mut keys = Vec::new();
+                for key in [first].into_iter().chain(more) {
                     match key {
                         Ok(key) => keys.push(key),
                         Err(failure) => result = Err(failure),
@@ -262,9 +264,6 @@ impl<'a> Mover<'a> {
                         }
                     }
                     Err(failure) => result = Err(failure),
-                }
-                if (1..WINDOW / 4).contains(&keys.len()) {
-                    clock::sleep_until(next_at).await;
                 }
             }
         };
