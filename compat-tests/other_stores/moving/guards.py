@@ -20,8 +20,12 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from xml.etree import ElementTree
 
 import requests
+from botocore.auth import S3SigV4Auth  # type: ignore[import-untyped]
+from botocore.awsrequest import AWSRequest  # type: ignore[import-untyped]
+from botocore.credentials import Credentials  # type: ignore[import-untyped]
 
 from faults.accidents.disk import execute
 from harness import HOST, Process, free_port, until
@@ -306,6 +310,40 @@ def policies_see_the_client_and_are_checked_first(lab: Lab) -> None:
     assert "TagCount" not in ann.get_object(Bucket="box", Key="large", Range="bytes=0-0")
     assert [status(ann.get_object, "open/a"), status(bob.get_object, "tagged"), status(bob.get_object, "open/a")] == [200, 200, 403]
     execute("curl", "--fail", "--silent", "--interface", "127.0.0.9", "--cacert", cert, url)
+
+
+@test
+def listings_show_the_metadata_that_minikv_shows(lab: Lab) -> None:
+    fill(lab, ObjectLockEnabledForBucket=True)
+    # The long keys take several rounds.
+    for key in ["open/a", "open/moved", "red", "secret", *(f"long/{'é' * 100}/{'ü' * 100}/{number}" for number in range(30))]:
+        for body in ["old", "new"]:
+            tags = f"t={'red' if key == 'red' else body}&a=b%20c"
+            lab.old.put_object(Bucket="box", Key=key, Metadata={"who": body}, CacheControl="no-cache", Tagging=tags, ObjectLockLegalHoldStatus="ON")
+    lab.old.delete_object(Bucket="box", Key="secret")
+    grants = [("s3:ListBucket", ""), ("s3:ListBucketVersions", ""), ("s3:GetObject", "/open/*"), ("s3:GetObjectTagging", "/long/*1")]
+    statements: list[object] = [{"Effect": "Allow", "Action": [action], "Resource": [f"arn:aws:s3:::box{keys}"]} for action, keys in grants]
+    if_red = {"StringEquals": {"s3:ExistingObjectTag/t": "red"}}
+    add_user(lab, "ann", [*statements, {"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::box/*"], "Condition": if_red}])
+
+    def listing(address: str, user: str, kind: str) -> list[tuple[str | None, ...]]:
+        request = AWSRequest("GET", f"http://{address}/box?{kind}&metadata=true")
+        S3SigV4Auth(Credentials(user, SECRET), "s3", "us-east-1").add_auth(request)
+        response = requests.get(request.url, headers=dict(request.headers), timeout=60)
+        assert response.status_code == 200, response.text
+        lines = [line for line in ElementTree.fromstring(response.content) if line.findtext("{*}Key")]
+        return [(line.findtext("{*}Key"), *sorted(f"{it.tag.partition('}')[2]}={it.text}" for it in line.iter() if "Checksum" not in it.tag)) for line in lines]
+
+    start_without_sweep(lab, "--iam")
+    lab.front.get_object(Bucket="box", Key="open/moved")
+    cases = [(user, kind) for user in [KEY, "ann"] for kind in ["list-type=2", "versions="]]
+    merged = [listing(lab.address, *case) for case in cases]
+    assert [line[0] for line in merged[2] if "X-Amz-Meta-Who=new" in line] == ["open/a", "open/moved", "red"], merged[2]
+    lab.start_move()
+    lab.finished()
+    for case, lines in zip(cases, merged, strict=True):
+        for line, expected in zip(lines, listing(lab.server.s3, *case), strict=True):
+            assert line == expected, (case, set(line) ^ set(expected))
 
 
 @test

@@ -16,6 +16,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
+use minikv_model::object::moving;
 
 use super::acl;
 use super::encryption;
@@ -91,7 +92,9 @@ pub fn find<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
 /// Checks that the headers are well-formed.
 pub fn check(headers: &HeaderMap) -> Result<(), WireError> {
     let bytes: usize = headers.iter().map(|(name, value)| size(name, value)).sum();
-    if bytes > MAX_HEADER_BYTES {
+    // `import --move` adds its header to the client's.
+    let of_move = || find(headers, moving::HEADER).map_or(0, |it| moving::HEADER.len() + it.len());
+    if bytes > MAX_HEADER_BYTES && bytes - of_move() > MAX_HEADER_BYTES {
         let message = "Your request header and query parameters section exceed the maximum allowed request header section size.";
         return Err(WireError::bad("RequestHeaderSectionTooLarge", message)
             .detail("MaxSizeAllowed", MAX_HEADER_BYTES.to_string()));

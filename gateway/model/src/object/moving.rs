@@ -70,6 +70,24 @@ pub struct MovePass {
     pub length: Option<u64>,
     /// A listing returns no entries, because the command adds them.
     pub omits_entries: bool,
+    /// Entries of a listing with metadata, for which the command asks what the client may see.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub listed: Vec<ListedVersion>,
+}
+
+/// What a policy can test of a version. The texts are URL-encoded, because a header must be ASCII.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ListedVersion {
+    pub key: String,
+    pub is_latest: bool,
+    pub tags: String,
+}
+
+/// What a listing may show of a version besides its name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct DetailRights {
+    pub metadata: bool,
+    pub tags: bool,
 }
 
 impl MovePass {
@@ -114,6 +132,8 @@ pub enum MoveStep {
     /// Move the key, or answer from the source.
     Read(String, ReadRights),
     List(MergedListing),
+    /// The response to `MovePass::listed`, in the same order.
+    Show(Vec<DetailRights>),
     /// End the bucket's move, if the bucket is empty on both sides.
     CheckEmpty,
 }
@@ -148,6 +168,7 @@ pub struct MergedListing {
     /// If set, the page begins with the older versions of `after`.
     pub after_version: Option<String>,
     pub max: usize,
+    pub with_details: bool,
 }
 
 impl MoveNeed {
@@ -180,6 +201,8 @@ pub const BUCKET_RECORDS: &str = "buckets/";
 pub const KEY_RECORDS: &str = "keys/";
 /// Identifies the command that started last.
 pub const RUN_RECORD: &str = "run";
+/// Begins the name of each record that a bucket has passed `--dry-run`.
+pub const DRY_RUN_RECORDS: &str = "dry-runs/";
 /// Holds a `MoveReport` until the move is finished.
 pub const REPORT_RECORD: &str = "report";
 

@@ -25,25 +25,27 @@ pub struct ListedDetails {
     pub lock: Lock,
 }
 
+/// The actions that allow a caller to see a version's metadata, and its tags.
+pub(super) fn detail_actions(is_latest: bool) -> [Action; 2] {
+    if is_latest {
+        [Action::GetObject, Action::GetObjectTagging]
+    } else {
+        [Action::GetObjectVersion, Action::GetObjectVersionTagging]
+    }
+}
+
 pub(super) fn details_of(
     bucket: &AuthorizedBucket<'_>,
     version: &Version,
 ) -> Result<Box<ListedDetails>, OpError> {
     let key = String::from_utf8_lossy(&version.key);
-    let may = |on_newest, on_older| {
-        let action = if version.is_latest {
-            on_newest
-        } else {
-            on_older
-        };
-        match bucket.permit_version(action, &key, version) {
-            Ok(()) => Ok(true),
-            Err(OpError::Denied) => Ok(false),
-            Err(error) => Err(error),
-        }
+    let may = |action: Action| match bucket.permit_version(action, &key, version) {
+        Ok(()) => Ok(true),
+        Err(OpError::Denied) => Ok(false),
+        Err(error) => Err(error),
     };
-    let may_read = may(Action::GetObject, Action::GetObjectVersion)?;
-    let may_read_tags = may(Action::GetObjectTagging, Action::GetObjectVersionTagging)?;
+    let [read, read_tags] = detail_actions(version.is_latest);
+    let (may_read, may_read_tags) = (may(read)?, may(read_tags)?);
     Ok(Box::new(ListedDetails {
         record: may_read.then(|| record_of(bucket, version)).transpose()?,
         tags: may_read_tags

@@ -121,6 +121,7 @@ pub async fn list_versions_with_imports(
         after: key_marker.clone(),
         after_version: version_marker.map(str::to_owned),
         max: page.lines as usize,
+        with_details: request.with_details,
     };
     if bucket.omits_entries(merged)? {
         return Ok((reply, Vec::new()));

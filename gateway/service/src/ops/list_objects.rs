@@ -171,6 +171,7 @@ async fn list(
         after: text(&after),
         after_version: None,
         max: page.lines as usize,
+        with_details: request.with_details,
     };
     if page.lines == 0 || bucket.omits_entries(merged)? {
         return Ok(reply);

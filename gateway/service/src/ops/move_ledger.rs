@@ -8,7 +8,8 @@ use http::HeaderMap;
 use minikv_cluster::kv::Kv;
 use minikv_model::object::bucket_settings::{BucketSettings, ObjectSettings};
 use minikv_model::object::moving::{
-    BUCKET_RECORDS, LedgerCall, LedgerRecords, MovePass, MovePhase, MoveReport, REPORT_RECORD,
+    BUCKET_RECORDS, DRY_RUN_RECORDS, LedgerCall, LedgerRecords, MovePass, MovePhase, MoveReport,
+    REPORT_RECORD,
 };
 use minikv_state::cluster_version::ClusterVersion;
 
@@ -61,8 +62,11 @@ fn name_of(record: &Version) -> String {
 }
 
 async fn change(kv: &Kv, call: &LedgerCall) -> Result<(), KvError> {
-    // This also makes a single node raise its version, even if it has begun a move without.
-    let is_known_to_all = kv.router().cluster_cache.may_write(ClusterVersion::V20);
+    // `may_write` also makes a single node raise its version, which a dry run must not cause.
+    let names = call.put.iter().map(|(name, _)| name);
+    let mut names = names.chain(&call.delete);
+    let is_of_move = call.set_phase.is_some() || names.any(|it| !it.starts_with(DRY_RUN_RECORDS));
+    let is_known_to_all = is_of_move && kv.router().cluster_cache.may_write(ClusterVersion::V20);
     if let Some((name, phase)) = &call.set_phase {
         if *phase == MovePhase::Moving && !is_known_to_all {
             let why = "a move needs cluster version 20; run `minikv cluster upgrade`";

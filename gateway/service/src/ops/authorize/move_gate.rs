@@ -5,13 +5,17 @@
 //! * the command learns what a request needs only after the request is authorized, unless the decision
 //!   depends on the object.
 
+use minikv_model::auth::canonical;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::object::moving::{
-    self, KEY_RECORDS, MergedListing, MoveNeed, MovePass, MoveStep, ReadRights, record_name,
+    self, DetailRights, KEY_RECORDS, ListedVersion, MergedListing, MoveNeed, MovePass, MoveStep,
+    ReadRights, record_name,
 };
+use minikv_model::object::tags::Tags;
 
 use super::{Actions, ResolvedBucket};
+use crate::ops::list_details::detail_actions;
 use crate::ops::{OpError, move_ledger};
 
 /// The keys in one `MoveStep` must fit in a header.
@@ -153,9 +157,26 @@ impl<'a> ResolvedBucket<'a> {
         if !self.rules.is_moving || self.is_of_move() {
             return Ok(false);
         }
-        if self.pass().is_some_and(|pass| pass.omits_entries) {
+        let Some(pass) = self.pass().filter(|pass| pass.omits_entries) else {
+            return Err(self.needs(MoveStep::List(listing())));
+        };
+        if pass.listed.is_empty() {
             return Ok(true);
         }
-        Err(self.needs(MoveStep::List(listing())))
+        let rights = pass.listed.iter().map(|it| self.detail_rights(it));
+        let rights = rights.map(Option::unwrap_or_default).collect();
+        Err(self.needs(MoveStep::Show(rights)))
+    }
+
+    /// `None` if the decision needs more than the command knows, such as the version's ACL.
+    fn detail_rights(&self, version: &ListedVersion) -> Option<DetailRights> {
+        if self.rules.has_acls() && self.caller.role != PrincipalRole::Root {
+            return None;
+        }
+        let key = canonical::decode(&version.key, false).ok()?;
+        let its_tags = Tags::of_header(canonical::query_pairs(&version.tags).ok()?).ok()?;
+        let decide = |action: Action| self.decide(action.into(), Some(&key), Some(&its_tags), None);
+        let [metadata, tags] = detail_actions(version.is_latest).map(|it| decide(it).is_ok());
+        Some(DetailRights { metadata, tags })
     }
 }

@@ -134,7 +134,7 @@ impl<'a> Mover<'a> {
         let unknown = || Failure::new(Exit::Failure, "this command does not move the bucket");
         let bucket = self.buckets.get(need.bucket.as_str()).ok_or_else(unknown)?;
         match &need.step {
-            MoveStep::Nothing => {}
+            MoveStep::Nothing | MoveStep::Show(_) => {}
             MoveStep::Move(keys) => {
                 for some in keys.chunks(MAX_KEYS_AT_ONCE) {
                     let moves = some

@@ -9,11 +9,11 @@ use futures::future::try_join_all;
 use minikv_base::env::clock;
 use minikv_client::exit::Failure;
 use minikv_model::object::etag::hex;
+use minikv_model::object::moving::DRY_RUN_RECORDS as RECORDS;
 use sha2::{Digest, Sha256};
 
 use super::{Mover, MovingBucket};
 
-const RECORDS: &str = "dry-runs/";
 const LIFETIME_MS: u64 = 24 * 3_600_000;
 
 impl<'a> Mover<'a> {

@@ -40,6 +40,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::MoveArgs;
 use super::demand::{Demand, Supply};
+use super::page::MergedPage;
 use crate::import::documents::parsed;
 use crate::import::{headers, transfer};
 
@@ -48,8 +49,8 @@ const SMALL_BODY: u64 = 64 << 10;
 /// The server reads the document of a POST before it knows the keys.
 const MAX_DOCUMENT: u64 = 4 << 20;
 const MAX_LARGE_DOCUMENTS: usize = 16;
-/// A DeleteObjects with long keys learns of them in this many steps.
-const MAX_ROUNDS: usize = 100;
+/// A listing with metadata can need one round for each of its entries.
+const MAX_ROUNDS: usize = 1_010;
 /// A client that waits for a copy gets status 503 after this time, which is less than the timeouts of AWS SDKs.
 const MAX_WAIT: Duration = Duration::from_secs(25);
 const DRAIN_TIME: Duration = Duration::from_secs(5);
@@ -212,10 +213,11 @@ impl Shared {
             is_probe: !is_whole,
             ..MovePass::default()
         };
-        let mut page = None;
+        let mut page = None::<MergedPage>;
         for _ in 0..MAX_ROUNDS {
             let mut request = Request::from_parts(head.clone(), whole(start.clone()));
             pass.token = MovePass::token(&self.tokens, clock::wall_ms());
+            pass.listed = page.as_ref().map(MergedPage::undecided).unwrap_or_default();
             pass.length = length.filter(|_| pass.is_probe);
             if pass.length.is_some() && start.is_empty() {
                 // The server would reject an empty body before it looks at the key.
@@ -252,6 +254,10 @@ impl Shared {
             let Some(need) = need.filter(|need| need.step != MoveStep::Nothing) else {
                 continue;
             };
+            if let (MoveStep::Show(rights), Some(page)) = (&need.step, &mut page) {
+                page.rights.extend(rights);
+                continue;
+            }
             match self.demand(&need, &head).await? {
                 Supply::Moved => match &need.step {
                     // The server itself finds the many keys of a DeleteObjects.
@@ -303,7 +309,7 @@ impl Shared {
         &self,
         response: Response<Incoming>,
         request: &Parts,
-        page: super::page::MergedPage,
+        page: MergedPage,
     ) -> Result<Response<Outgoing>, BodyError> {
         let (mut head, body) = response.into_parts();
         let mut body = body.collect().await?.to_bytes();

@@ -37,6 +37,7 @@ struct Query<'q> {
     bucket: &'q str,
     is_minio: bool,
     has_versions: bool,
+    with_details: bool,
     prefix: &'q str,
     delimiter: &'q str,
 }
@@ -66,7 +67,7 @@ impl Query<'_> {
         }
         let (root, marker) = match self.has_versions {
             true => ("ListVersionsResult", "key-marker"),
-            false => ("ListBucketResult", "marker"),
+            false => ("ListBucketResult", "start-after"),
         };
         // With any other delimiter, MinIO can omit entries and claim that its page is the last.
         let delimiter = if self.delimiter == "/" { "/" } else { "" };
@@ -80,6 +81,8 @@ impl Query<'_> {
                 ("max-keys", &lines),
                 ("prefix", self.prefix),
                 ("delimiter", delimiter),
+                ("list-type", if self.has_versions { "" } else { "2" }),
+                ("metadata", if self.with_details { "true" } else { "" }),
             ];
             for (name, value) in fixed
                 .into_iter()
@@ -110,7 +113,8 @@ impl Query<'_> {
             if page.text_of("IsTruncated") != "true" {
                 // After the marker `a/b`, MinIO counts the keys in `a-1/` toward the page, and then
                 // claims that it is the last. It does not if it is asked to cache the listing.
-                if let Some((_, start)) = from.first_mut()
+                if let Some((name, start)) = from.first_mut()
+                    && *name == marker
                     && self.is_minio
                     && start.contains('/')
                     && !start.contains(CACHE_SUFFIX)
@@ -139,7 +143,10 @@ impl Query<'_> {
                         page.text_of("NextVersionIdMarker").to_owned(),
                     ),
                 ],
-                false => vec![(marker, url_decoded(page.text_of("NextMarker")))],
+                false => vec![(
+                    "continuation-token",
+                    page.text_of("NextContinuationToken").to_owned(),
+                )],
             };
             if next == from || next[0].1.is_empty() {
                 return Err(Failure::new(Exit::Failure, "its listing does not advance"));
@@ -156,6 +163,7 @@ impl Query<'_> {
     ) -> Result<bool, Failure> {
         let delimiter = "";
         let flat = Query {
+            with_details: false,
             prefix,
             delimiter,
             ..*self
@@ -286,6 +294,7 @@ impl<'a> Mover<'a> {
             is_minio: true,
             bucket: bucket.name,
             has_versions: listing.kind == ListingKind::Versions,
+            with_details: listing.with_details,
             prefix: &listing.prefix,
             delimiter: &listing.delimiter,
         };
@@ -334,6 +343,7 @@ impl<'a> Mover<'a> {
             listing: listing.clone(),
             entries,
             is_truncated,
+            rights: Vec::new(),
         })
     }
 }
