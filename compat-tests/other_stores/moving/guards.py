@@ -206,6 +206,25 @@ def only_the_copies_of_the_move_are_discarded(lab: Lab) -> None:
 
 
 @test
+def history_is_listed_only_if_its_copy_was_interrupted(lab: Lab) -> None:
+    def listings() -> int:
+        lines = requests.get(f"http://{lab.server.http}/metrics", auth=(KEY, SECRET), timeout=30).text.splitlines()
+        return sum(int(line.split()[-1]) for line in lines if line.startswith('minikv_s3_requests_total{api="ListObjectVersions"'))
+
+    fill(lab)
+    lab.old.put_bucket_versioning(Bucket="box", VersioningConfiguration={"Status": "Enabled"})
+    keys = [*(f"key-{number}" for number in range(20)), "half"]
+    newest = [lab.old.put_object(Bucket="box", Key=key, Body=body)["VersionId"] for body in [b"old", b"new"] for key in keys][-1]
+    proxy = lab.intercept(lambda _, target: (403, b"") if newest in target else None)
+    lab.start_move()
+    assert "box/half: not moved" in lab.given_up() and 0 < listings() < len(keys)
+    proxy.rule = lambda *_: None
+    lab.start_move()
+    lab.finished()
+    assert history(lab.new, "box") == history(lab.old, "box")
+
+
+@test
 def finished_move_leaves_no_records_of_keys(lab: Lab) -> None:
     keys = [f"key-{number}" for number in range(40)]
     fill(lab, *keys, "left")
@@ -319,7 +338,7 @@ def listings_show_the_metadata_that_minikv_shows(lab: Lab) -> None:
     for key in ["open/a", "open/moved", "red", "secret", *(f"long/{'é' * 100}/{'ü' * 100}/{number}" for number in range(30))]:
         for body in ["old", "new"]:
             tags = f"t={'red' if key == 'red' else body}&a=b%20c"
-            lab.old.put_object(Bucket="box", Key=key, Metadata={"who": body}, CacheControl="no-cache", Tagging=tags, ObjectLockLegalHoldStatus="ON")
+            lab.old.put_object(Bucket="box", Key=key, Body=body, Metadata={"who": body}, CacheControl="no-cache", Tagging=tags, ObjectLockLegalHoldStatus="ON")
     lab.old.delete_object(Bucket="box", Key="secret")
     grants = [("s3:ListBucket", ""), ("s3:ListBucketVersions", ""), ("s3:GetObject", "/open/*"), ("s3:GetObjectTagging", "/long/*1")]
     statements: list[object] = [{"Effect": "Allow", "Action": [action], "Resource": [f"arn:aws:s3:::box{keys}"]} for action, keys in grants]
@@ -356,6 +375,7 @@ def unusual_requests_find_their_keys(lab: Lab) -> None:
     assert requests.put(f"http://{lab.address}/box/drop", LARGE, timeout=30).status_code == 200
     url = lab.front.generate_presigned_url("get_object", {"Bucket": "box", "Key": "large", "ResponseContentType": "a/b"})
     assert requests.get(url, timeout=30).headers["content-type"] == "a/b"
+    assert requests.get(url, headers={"x-pad": "p" * 7950}, timeout=30).status_code == 200
     lab.front.copy_object(Bucket="box", Key="copy", CopySource="box/large")
     assert all(lab.new.get_object(Bucket="box", Key=key)["Body"].read() == LARGE for key in ["drop", "copy"])
 
@@ -422,20 +442,24 @@ def slow_check_precedes_the_move_but_need_not_delay_clients(lab: Lab) -> None:
         may_list.wait(60)
         return (200, b"<ListVersionsResult>" + line + b"</ListVersionsResult>") if has_huge_key else None
 
-    def refuses(*flags: str) -> None:
+    def launch_and_see_it_check(*flags: str) -> Process:
         may_list.clear()
         mover = lab.launch_move(*flags)
         until("the command reacts", lambda: "clients have no service" in lab.output() or "Serving clients" in lab.output(), 60)
+        assert "Serving clients" not in lab.output()
         may_list.set()
-        assert "Serving clients" not in lab.output() and mover.wait(60) == 5 and "box/huge" in lab.output(), lab.output()
+        return mover
 
     lab.intercept(rule)
-    refuses(*DELETING)
+    assert launch_and_see_it_check().wait(60) == 5
     # A dry run counts only for its options, and only until another one fails.
     assert lab.run(*DELETING, "--dry-run", "--exclude=box/huge").returncode == 0
-    refuses(*DELETING)
+    assert launch_and_see_it_check(*DELETING).wait(60) == 5 and "box/huge" in lab.output()
+    has_huge_key = False
+    assert lab.run(*DELETING, "--dry-run").returncode == 0
+    has_huge_key = True
     assert lab.run(*DELETING, "--dry-run").returncode == 5
-    refuses(*DELETING, "--exclude=box/huge")
+    assert launch_and_see_it_check(*DELETING).wait(60) == 5
     assert "box" not in [bucket["Name"] for bucket in lab.new.list_buckets()["Buckets"]]
     has_huge_key = False
     assert lab.run(*DELETING, "--dry-run").returncode == 0
@@ -454,11 +478,12 @@ def objects_with_a_clients_key_are_refused(lab: Lab) -> None:
     make_certificate(certificates / "public.crt", certificates / "private.key")
     with Process(["minio", "server", "--address", lab.source, f"{lab.home}/d{{1...4}}"], lab.home / "tls.log", lab.environment | {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}):
         secure = client(f"https://{lab.source}", verify=str(certificates / "public.crt"))
-        until("MinIO stores the object", lambda: status(secure.put_object, "secret", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32) == 200, 60)
+        until("MinIO stores the objects", lambda: all(status(secure.put_object, key, SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32) == 200 for key in ["secret", "a/hidden"]), 60)
     shutil.rmtree(certificates)
     lab.start_minio()
-    done = lab.run(*DELETING)
-    assert done.returncode == 5 and "SSE-C" in done.stderr and "box/secret" in done.stderr, done
+    for excluded, named in [("box/a/", "box/secret"), ("box/secret", "box/a/hidden")]:
+        done = lab.run(*DELETING, "--exclude", excluded)
+        assert done.returncode == 5 and "SSE-C" in done.stderr and named in done.stderr, done
 
 
 @test
@@ -504,7 +529,8 @@ def object_that_stays_hidden_is_reported(lab: Lab) -> None:
     lab.old.put_object(Bucket="box", Key="a", Body=b"x", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=datetime.now(UTC) + timedelta(days=1))
     lab.start_move(*DELETING)
     assert "does not list the versions of box/a/b" in lab.given_up()
-    assert status(lab.front.get_object, "a/b") == 200 and lab.stop_move() == 5
+    assert [status(lab.front.put_object, "a/b"), status(lab.front.get_object, "a/b"), status(lab.new.get_object, "a/b")] == [503, 200, 503]
+    assert lab.stop_move() == 5
 
 
 @test
@@ -531,10 +557,13 @@ def empty_listing_does_not_prove_that_minio_is_empty(lab: Lab) -> None:
 @test
 def drives_that_cannot_be_searched_are_reported(lab: Lab) -> None:
     fill(lab, "a", "a/b")
-    info = {"deploymentID": "id", "servers": [{"drives": [{"path": str(lab.home / "d1"), "uuid": "of another machine"}]}]}
+    info = {"deploymentID": "id", "servers": [{"drives": [{"endpoint": "/d1", "path": str(lab.home / "d1"), "uuid": "of another machine"}]}]}
     lab.intercept(lambda _, target: (200, json.dumps(info).encode()) if target.endswith("/v3/info") else None)
     lab.start_move()
     assert not lab.finished()["drives_searched"] and "cannot read MinIO's drives" in lab.output()
+    lab.old.delete_object(Bucket="box", Key="a/b")
+    lab.start_move(*DELETING)
+    assert not lab.finished()["directories"] and not names(lab.old)
 
 
 @test

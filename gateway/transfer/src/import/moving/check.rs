@@ -146,7 +146,7 @@ impl<'a> Mover<'a> {
             return Ok(());
         }
         let mut obstacles = Vec::from_iter(census.unlisted.iter().map(|key| {
-            format!("MinIO does not list the versions of {key} while its folder is also an object; rename it, or let --delete-source delete that object")
+            format!("MinIO does not list the versions of {key} while its folder is also an object; let --delete-source delete that object, or copy this one to another name and exclude it")
         }));
         if let Some(keys) = census.encrypted.text() {
             obstacles.push(format!("only clients can read keys that use SSE-C: {keys}"));

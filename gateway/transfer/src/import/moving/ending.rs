@@ -1,7 +1,7 @@
 //! Says what the move has achieved, and what the operator does next.
 //!
 //! Always true: MinIO's directories are named only if it is the move's source, lists no version in any bucket,
-//! and has no object on the drives that the command can read.
+//! and has no object on its drives.
 
 use futures::stream::TryStreamExt;
 use indicatif::HumanBytes;
@@ -93,12 +93,11 @@ impl Mover<'_> {
             text += "\nThis command cannot read MinIO's drives, so it has not moved an object such as a/b if MinIO still has the object a. Search for those first (docs/guides/import.md#hidden-objects).";
         }
         text += "\nStop this command, and restart minikv on the address of --listen.";
-        if !directories.is_empty() {
+        if !is_searched && !std::mem::take(&mut directories).is_empty() {
+            text += "\nMinIO lists no objects, but this command cannot read its drives to confirm that. Check them before you remove anything (docs/guides/from-minio.md#hidden-objects).";
+        } else if !directories.is_empty() {
             text += "\nMinIO is empty. Stop it, and remove these directories and no others:";
             text += &lines(&directories);
-            if !is_searched {
-                text += "\nThis command cannot read them, so first check that the buckets' directories hold no files.";
-            }
         }
         let json = || {
             serde_json::json!({

@@ -10,6 +10,7 @@ use http::{HeaderMap, Method, StatusCode};
 use md5::{Digest, Md5};
 use minikv_base::env::clock;
 use minikv_client::exit::{Exit, Failure};
+use minikv_client::output::visible;
 use minikv_client::{CliClient, ClientCall};
 use minikv_model::object::etag::unhex;
 use minikv_model::object::moving::record_name;
@@ -33,6 +34,8 @@ use crate::import::transfer::{
 /// until this time, in 2099, which is then removed.
 pub const SHIELD_UNTIL_MS: u64 = 4_070_908_807_000;
 pub const BYPASS: &str = "x-amz-bypass-governance-retention";
+pub const IS_PARTIAL: &str = "MinIO does not list its versions while its folder is also an object";
+const ERROR_CODE: &str = "x-minio-error-code";
 const DELETE_MARKER: &str = "x-amz-delete-marker";
 const MAX_ATTEMPTS: u32 = 3;
 /// Above this size, reading the source again is faster than computing an MD5.
@@ -43,6 +46,11 @@ pub struct History {
     pub key: Key,
     /// Whether it may have older versions, which MinIO does not list (`unlisted`).
     pub is_partial: bool,
+}
+
+fn unmovable(path: &str, why: &str) -> Failure {
+    let what = format!("{} cannot be moved: {why}", visible(path));
+    Failure::new(Exit::Precondition, what).fix("leave it in MinIO with --exclude BUCKET/PREFIX")
 }
 
 fn differs(what: &str) -> Failure {
@@ -104,7 +112,7 @@ impl<'a> Mover<'a> {
         let call = ClientCall::new(Method::HEAD).bucket(bucket.name).key(key);
         let response = self.import.source.relay(call).await.map_err(at_source)?;
         let (head, _) = response.into_parts();
-        let code = headers::text(&head.headers, "x-minio-error-code").unwrap_or_default();
+        let code = headers::text(&head.headers, ERROR_CODE).unwrap_or_default();
         let is_marker = head.headers.contains_key(DELETE_MARKER);
         match (head.status, code) {
             _ if is_marker => Ok(Some(head.headers)),
@@ -132,6 +140,9 @@ impl<'a> Mover<'a> {
         if let Some(head) = head {
             let listing = self.source_listing(bucket.name);
             versions = listing.versions_of(key).await.map_err(at_source)?;
+            if versions.is_empty() && headers::text(&head, ERROR_CODE) == Some("InvalidRequest") {
+                return Err(unmovable(&path(bucket.name, key), "it uses SSE-C"));
+            }
             let is_object = !etag_of(&head).is_empty();
             if versions.is_empty() && (is_object || head.contains_key(DELETE_MARKER)) {
                 let versioning = get(self.import.source, bucket.name, "versioning").await;
@@ -190,7 +201,10 @@ impl<'a> Mover<'a> {
         let key = loop {
             let key = match listed.take() {
                 Some(key) => key,
-                None => Box::pin(self.history(bucket, name)).await?.key,
+                None => match Box::pin(self.history(bucket, name)).await? {
+                    history if history.is_partial => return Err(unmovable(&path, IS_PARTIAL)),
+                    history => history.key,
+                },
             };
             match Box::pin(self.copy(bucket, &key, attempt == 1)).await {
                 Ok(()) => break key,

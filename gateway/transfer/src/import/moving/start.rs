@@ -153,7 +153,11 @@ impl<'a> Mover<'a> {
             return checked;
         }
         let what = "clients have no service until the objects are checked, because no --dry-run with these options has passed in the last 24 hours";
-        let instead = "stop this command, restart MinIO on its old address, and do a dry run first";
+        let instead = if self.buckets.values().all(|it| it.stage.get().is_none()) {
+            "stop this command, restart MinIO on its old address, and do a dry run first"
+        } else {
+            "run the move with its earlier options again, and do the dry run beside it"
+        };
         let Import { bar, output, .. } = self.import;
         bar.suspend(|| output.hint(what, instead));
         check.await

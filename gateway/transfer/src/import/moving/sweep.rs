@@ -15,7 +15,7 @@ use minikv_model::object::moving::REPORT_RECORD;
 use tokio::sync::mpsc;
 
 use super::check::has_compliance_lock;
-use super::key::History;
+use super::key::{History, IS_PARTIAL};
 use super::ledger::{KeySums, Stage};
 use super::locks::path;
 use super::progress::Amount;
@@ -284,7 +284,7 @@ impl<'a> Mover<'a> {
             return None;
         }
         if is_partial {
-            keep("MinIO does not list its versions while its folder is also an object");
+            keep(IS_PARTIAL);
             remains.borrow_mut().missing += 1;
             return None;
         }
