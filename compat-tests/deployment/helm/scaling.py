@@ -198,7 +198,7 @@ def growing_release_upgrades_without_lookup() -> None:
 
 
 def install_released_cluster() -> None:
-    install_released("replicas=3")
+    install_released('replicas=3,state.users[0].name=app,config=region = "us-east-1",users[0].accessKey=ALICESKEY,users[0].secretKey=a-long-secret')
     wait("the data has three replicas", lambda: json.loads(run(f"{MINIKV} cluster status --json"))["copies"] == 3)
     settle(3)
 
@@ -238,6 +238,8 @@ def released_cluster_upgrades_with_a_pod_down() -> None:
     install_released_cluster()
     with load():
         stop_pod(0)
+        for change in ("state.users[0].name=other", "config="):
+            assert "cannot change" in run(f"{UPGRADE} --set '{change}'", fails=True)
         upgrade_waits("new")
         run("kubectl annotate pod store-minikv-0 stopped-")
         rolls_out("new")
