@@ -239,7 +239,7 @@ step_traces() { compat-tests/integrations/observability/traces.sh "$minikv"; }
 
 step keycloak foreground 9 release
 step_keycloak() {
-  local version=26.0.7 download
+  local version=26.5.0 download
   if [ ! -d "$cache/keycloak-$version" ]; then
     command -v mvn >/dev/null || apt_install maven
     download=$(mktemp -d -p "$cache")
