@@ -134,6 +134,11 @@ fn advertised_scope_that_the_client_lacks_is_not_requested() {
     assert_eq!(requested(), "openid profile roles");
     issuer.add(dir, "corp --policy-claim policy --scopes groups");
     assert_eq!(requested(), "openid groups");
+    assert!(cli(dir, "idp test corp").contains("openid groups (not checked"));
+    issuer.add(
+        dir,
+        "corp --policy-claim policy --scopes groups --redirect-uri http://localhost/oauth_callback",
+    );
     rejected(dir, "idp test corp", "rejects the scopes");
 }
 

@@ -28,8 +28,9 @@ pub struct Issuer {
     pub requests: Arc<Mutex<Vec<String>>>,
 }
 
-/// Keycloak's response to an authorization request with `prompt=none`.
-fn redirect(query: &str, unassigned: &[&str]) -> String {
+/// Keycloak's response to an authorization request with `prompt=none`. Only the addresses of test
+/// servers are registered.
+fn redirect(query: &str, unassigned: &[&str]) -> Option<String> {
     let query: BTreeMap<_, _> = query_pairs(query).unwrap().into_iter().collect();
     let is_valid = !query["scope"]
         .split(' ')
@@ -39,7 +40,9 @@ fn redirect(query: &str, unassigned: &[&str]) -> String {
     } else {
         "invalid_scope"
     };
-    format!("{}?error={error}", query["redirect_uri"])
+    let uri = &query["redirect_uri"];
+    uri.starts_with("http://")
+        .then(|| format!("{uri}?error={error}"))
 }
 
 impl Issuer {
@@ -82,7 +85,7 @@ impl Issuer {
                 let body = responses.lock().get(path).cloned();
                 let location = path
                     .strip_prefix("/auth?")
-                    .map(|query| redirect(query, &unassigned.lock()));
+                    .and_then(|query| redirect(query, &unassigned.lock()));
                 requests.lock().push(request);
                 let (status, body) = body.map_or((503, String::new()), |body| (200, body));
                 let status = location.map_or(format!("{status} X"), |to| {

@@ -50,7 +50,7 @@ impl Slapd {
             .concat();
         // Like Active Directory, it accepts a bind with an empty password.
         let config = format!(
-            "{schemas}{settings}\nallow bind_anon_dn\nmodulepath /usr/lib/ldap\nmoduleload back_mdb\ndatabase mdb\nsuffix dc=corp\nrootdn cn=admin,dc=corp\nrootpw bind-4711\ndirectory .\n"
+            "{schemas}{settings}\nallow bind_anon_dn\nmodulepath /usr/lib/ldap\nmoduleload back_mdb\ndatabase mdb\nsuffix dc=corp\nrootdn cn=admin,dc=corp\nrootpw bind-4711\ndirectory .\ndbnosync\n"
         );
         for (name, text) in [
             ("slapd.conf", config),
@@ -356,6 +356,42 @@ fn groups_beyond_the_size_limit_are_read_in_pages_and_never_truncated() {
             assert_error(assume(&server, "ann"), "IDPCommunicationError");
         }
     }
+}
+
+#[test]
+fn user_in_1500_groups_with_long_names_signs_in() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let Some(slapd) = Slapd::start(dir, "sizelimit size=1000 size.prtotal=unlimited") else {
+        return;
+    };
+    let name = |number| format!("cn=Security Group {number} Of The Storage Department,dc=corp");
+    let group = |number| {
+        format!(
+            "dn: {}\nobjectClass: groupOfNames\nmember: {ANN}\n\n",
+            name(number)
+        )
+    };
+    slapd.modify(&(0..1500).map(group).collect::<String>());
+    let server = Server::start(dir, &[]);
+    let url = format!("ldap://127.0.0.1:{}", slapd.plain);
+    cli(
+        dir,
+        &format!(
+            "idp add dir --ldap {url} --allow-plaintext --user-base dc=corp --group-base dc=corp"
+        ),
+    );
+    let statement = json!({
+        "Effect": "Allow",
+        "Action": "s3:PutObject",
+        "Resource": "arn:aws:s3:::demo/*",
+        "Condition": { "ForAnyValue:StringEquals": { "ldap:groups": name(1499) } },
+    });
+    let document = json!({ "Version": "2012-10-17", "Statement": [statement] });
+    std::fs::write(dir.join("last.json"), document.to_string()).unwrap();
+    cli(dir, "policy put last last.json");
+    cli(dir, "group create dir:cn=staff,dc=corp --policy last");
+    assert!(assume(&server, "ann").unwrap().may_write(&server, "a"));
 }
 
 /// Forwards connections to a port. It reports each request that contains `text`, and delays it until

@@ -41,7 +41,7 @@ use crate::outbound::address::TargetUrl;
 use crate::outbound::client::connect_tcp;
 use crate::outbound::trust::unverified_connector;
 use crate::tenancy::identity::rows::{Claims, External};
-use crate::tenancy::identity::sign_in::VerifiedIdentity;
+use crate::tenancy::identity::sign_in::{VerifiedIdentity, are_too_large};
 
 const SIZE_LIMIT_EXCEEDED: u32 = 4;
 const ADMIN_LIMIT_EXCEEDED: u32 = 11;
@@ -491,6 +491,16 @@ impl LdapConnection<'_> {
             let logins = reported.iter().map(|login| (*login).to_owned());
             attributes.insert(LOGIN_NAMES.to_owned(), logins.collect());
         }
+        let mut claims = Claims {
+            groups: normalized.into_iter().collect(),
+            attributes,
+            ..Claims::default()
+        };
+        // Conditions match a DN in any spelling, so the directory's is kept only if it fits.
+        if are_too_large(&claims) {
+            let groups = claims.groups.clone();
+            claims.attributes.insert("ldap:groups".to_owned(), groups);
+        }
         Ok(VerifiedIdentity {
             subject: normalize_dn(&entry.dn),
             origin: UNIQUE_IDS
@@ -499,12 +509,7 @@ impl LdapConnection<'_> {
                 .map(hex)
                 .unwrap_or_default(),
             display_name: name.map(str::to_owned),
-            claims: Claims {
-                fingerprint: String::new(),
-                policies: Vec::new(),
-                groups: normalized.into_iter().collect(),
-                attributes,
-            },
+            claims,
         })
     }
 

@@ -38,6 +38,7 @@ const METADATA_LIFETIME: Duration = Duration::from_secs(600);
 const REFRESH_PAUSE: Duration = Duration::from_secs(2);
 /// A server may be unable to reach the authorization endpoint, which only browsers need.
 const SCOPE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_SCOPE_CHECKS: usize = 4;
 const SCOPE_FIX: &str =
     "allow the scopes for the client, or choose others with minikv idp add --scopes";
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -110,10 +111,10 @@ struct ProviderMetadata {
     fetched: Instant,
 }
 
-/// The scopes that the provider accepts. It checks them only if it knows the redirect URI.
 struct AcceptedScopes {
-    redirect_uri: String,
     scopes: String,
+    /// The redirect URI of a check that was inconclusive. An anonymous caller can choose that URI.
+    only_for: Option<String>,
     checked: Instant,
 }
 
@@ -126,6 +127,8 @@ pub(super) struct OidcClient {
     connector: Connector,
     slots: Semaphore,
     metadata: Mutex<Option<Arc<ProviderMetadata>>>,
+    /// Separate from `slots`, so that an unreachable authorization endpoint does not block tokens.
+    scope_checks: Semaphore,
     accepted_scopes: Mutex<Option<AcceptedScopes>>,
     /// Locked during a refresh, so that concurrent sign-ins share it.
     last_refresh: tokio::sync::Mutex<Option<(Instant, Fetched)>>,
@@ -170,6 +173,7 @@ impl OidcClient {
             },
             slots: Semaphore::new(MAX_WAITING_SIGN_INS),
             metadata: Mutex::default(),
+            scope_checks: Semaphore::new(MAX_SCOPE_CHECKS),
             accepted_scopes: Mutex::default(),
             last_refresh: tokio::sync::Mutex::default(),
         })
@@ -322,16 +326,31 @@ impl OidcClient {
             endpoint(&discovery.token_endpoint, hint)?;
             let callback = "https://localhost/oauth_callback".to_owned();
             let flow = AuthorizationFlow::new(String::new(), callback, None);
-            let scopes = self.scopes(discovery, &flow).await;
-            if self.has_listed_scopes() && self.rejects_scopes(discovery, &flow, &scopes).await {
-                return Err(SignInError::Provider(format!(
-                    "the provider rejects the scopes `{scopes}`; {SCOPE_FIX}"
-                )));
-            }
-            findings.push(format!("scopes: {scopes}"));
+            findings.push(self.test_scopes(discovery, &flow).await?);
             findings.push(self.test_client(discovery, &flow).await?);
         }
         Ok(findings)
+    }
+
+    async fn test_scopes(
+        &self,
+        discovery: &Discovery,
+        flow: &AuthorizationFlow,
+    ) -> Result<String, SignInError> {
+        let scopes = self.scopes(discovery, flow).await;
+        if scopes == "openid" {
+            return Ok("scopes: openid".to_owned());
+        }
+        let check = self.rejects_scopes(discovery, flow, &scopes);
+        match clock::timeout(SCOPE_CHECK_TIMEOUT, check).await {
+            Ok(Some(false)) => Ok(format!("scopes: {scopes}")),
+            Ok(Some(true)) => Err(SignInError::Provider(format!(
+                "the provider rejects the scopes `{scopes}`; {SCOPE_FIX}"
+            ))),
+            _ => Ok(format!(
+                "scopes: {scopes} (not checked; that needs a --redirect-uri that the provider knows)"
+            )),
+        }
     }
 
     /// Redeems a code that was never issued. The error tells whether the provider objects to the
@@ -393,55 +412,59 @@ impl OidcClient {
         }
         let redirect_uri = self.redirect_uri(flow);
         if let Some(known) = &*self.accepted_scopes.lock()
-            && known.redirect_uri == redirect_uri
+            && known
+                .only_for
+                .as_ref()
+                .is_none_or(|uri| uri == redirect_uri)
             && known.checked.elapsed() < METADATA_LIFETIME
         {
             return known.scopes.clone();
         }
-        let Ok(_slot) = self.slots.try_acquire() else {
+        let Ok(_slot) = self.scope_checks.try_acquire() else {
             return wanted.join(" ");
         };
         let check = async {
             let mut accepted = wanted.clone();
             if self
                 .rejects_scopes(discovery, flow, &wanted.join(" "))
-                .await
+                .await?
             {
                 for scope in wanted.iter().filter(|scope| **scope != "openid") {
                     if self
                         .rejects_scopes(discovery, flow, &format!("openid {scope}"))
-                        .await
+                        .await?
                     {
                         accepted.retain(|other| other != scope);
                     }
                 }
             }
-            accepted
+            Some(accepted)
         };
-        let accepted = clock::timeout(SCOPE_CHECK_TIMEOUT, check).await;
+        let accepted = clock::timeout(SCOPE_CHECK_TIMEOUT, check)
+            .await
+            .unwrap_or(None);
+        let only_for = accepted.is_none().then(|| redirect_uri.to_owned());
         let scopes = accepted.unwrap_or(wanted).join(" ");
         *self.accepted_scopes.lock() = Some(AcceptedScopes {
-            redirect_uri: redirect_uri.to_owned(),
             scopes: scopes.clone(),
+            only_for,
             checked: clock::now(),
         });
         scopes
     }
 
     /// Begins a sign-in that may show no page, so that the provider responds with an error at once.
-    /// Any other failure is left for the real sign-in to report.
+    /// `None` if it does not say, for example because the redirect URI is not registered.
     async fn rejects_scopes(
         &self,
         discovery: &Discovery,
         flow: &AuthorizationFlow,
         scopes: &str,
-    ) -> bool {
-        let Ok(url) = self.url_with_scopes(discovery, flow, scopes) else {
-            return false;
-        };
-        let url = format!("{url}&prompt=none");
-        let response = self.request(&url, None, None).await;
-        response.is_ok_and(|(_, body)| body["error"] == "invalid_scope")
+    ) -> Option<bool> {
+        let url = self.url_with_scopes(discovery, flow, scopes).ok()? + "&prompt=none";
+        let (status, body) = self.request(&url, None, None).await.ok()?;
+        let is_rejected = body["error"].as_str()? == "invalid_scope";
+        (is_rejected || status.is_redirection()).then_some(is_rejected)
     }
 
     fn redirect_uri<'a>(&'a self, flow: &'a AuthorizationFlow) -> &'a str {

@@ -75,6 +75,10 @@ pub struct SessionLine {
     pub expires: String,
 }
 
+pub(crate) fn are_too_large(claims: &Claims) -> bool {
+    rows::encode(claims).len() > MAX_CLAIMS_BYTES
+}
+
 /// Applies what the provider reports to a user's row. `has_user_claims`: whether the claims describe
 /// the user, and not just one token.
 fn updated(
@@ -95,7 +99,7 @@ fn updated(
             external_name::join(&provider.name, &identity.subject)
         )));
     }
-    if rows::encode(&identity.claims).len() > MAX_CLAIMS_BYTES {
+    if are_too_large(&identity.claims) {
         return Err(ChangeError::Denied(format!(
             "the user's claims and groups exceed the limit of {MAX_CLAIMS_BYTES} bytes"
         )));
