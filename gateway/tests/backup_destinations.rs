@@ -17,6 +17,8 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tempfile::TempDir;
 
+mod refusals;
+
 use crate::backup::files;
 use crate::import::relay::{Action, Relay, fail};
 use crate::process::signed::Key;

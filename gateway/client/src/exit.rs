@@ -44,6 +44,8 @@ pub enum FailureKind {
     KeysLocked,
     /// The source of an import failed, not its destination.
     AtSource,
+    /// A backup's store refuses downloads, for a reason that is not about the requested file.
+    DownloadsRefused,
     Other,
 }
 

@@ -1,7 +1,9 @@
 //! A bucket in another store as a backup destination.
 //!
-//! Always true: its address and keys never come from the AWS environment variables, which may refer
-//! to the store being backed up.
+//! Always true:
+//! * its address and keys never come from the AWS environment variables, which may refer to the store
+//!   being backed up;
+//! * a file that the store refuses to return is damaged only if the store returns similar ones.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -17,9 +19,9 @@ use minikv_base::env::task;
 use minikv_config::Environment;
 use minikv_config::Secret;
 
-use super::destination::{Files, as_damage};
+use super::destination::{Listing, as_damage};
 use super::transfer::BucketConnection;
-use super::unreadable::is_refusal;
+use super::unreadable::{ARCHIVE_CLASSES, comparable_files, may_be_damage, not_readable_now};
 use super::versions::{FileVersions, HiddenFiles};
 use minikv_client::ClientCall;
 use minikv_client::connection::{ClientCredentials, ServerConnection};
@@ -143,28 +145,77 @@ impl BackupBucket {
     }
 
     pub async fn read(&self, file: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
-        let call = self.call(Method::GET, file);
-        let read = self.connection.download(call.clone(), range.clone()).await;
-        if !read.as_ref().is_err_and(is_refusal) {
-            return read;
-        }
-        // Only a store that works, and accepts these keys, can show that one file is at fault.
-        let listing = ClientCall::new(Method::GET)
-            .bucket(&self.name)
-            .query("list-type", "2")
-            .query("prefix", &format!("{}{file}", self.prefix));
-        self.connection.send(listing).await?;
-        match self.connection.download(call, range).await {
-            Err(failure) if is_refusal(&failure) => {
+        let mut read = self.download(file, range.clone()).await;
+        if read.as_ref().is_err_and(may_be_damage) && Box::pin(self.serves_files_like(file)).await?
+        {
+            read = self.download(file, range).await;
+            // A limit on downloaded bytes may still allow a small request.
+            if let Err(failure) = &read
+                && may_be_damage(failure)
+                && (failure.exit != Exit::Denied || !Box::pin(self.serves(file)).await?)
+            {
                 let what = format!("cannot read {file} of the backup: {}", failure.what);
                 // Callers give up on the whole destination if it is unavailable.
                 let exit = match failure.exit {
                     Exit::Unavailable => Exit::Failure,
                     exit => exit,
                 };
-                Err(as_damage(Failure::new(exit, what)))
+                return Err(as_damage(Failure::new(exit, what)));
             }
-            read => read,
+        }
+        let failure = match read {
+            Ok(bytes) => return Ok(bytes),
+            Err(failure) => failure,
+        };
+        let stands = match (failure.exit, failure.code.as_deref()) {
+            (Exit::Unavailable, _) | (_, Some("NoSuchKey" | "InvalidRange")) => true,
+            // A proxy responds with 404 too, if it has no route to the store.
+            (Exit::NotFound, _) => {
+                let listing = Box::pin(self.first_page(file)).await?;
+                !listing.files.contains_key(file)
+            }
+            _ => false,
+        };
+        Err(if stands {
+            failure
+        } else {
+            not_readable_now(file, failure)
+        })
+    }
+
+    async fn download(&self, file: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
+        self.connection
+            .download(self.call(Method::GET, file), range)
+            .await
+    }
+
+    /// Whether the store returns the file's first byte.
+    async fn serves(&self, file: &str) -> Result<bool, Failure> {
+        match self.download(file, Some(0..1)).await {
+            Err(failure) if failure.exit == Exit::Unavailable => Err(failure),
+            read => Ok(read.is_ok()),
+        }
+    }
+
+    async fn serves_files_like(&self, file: &str) -> Result<bool, Failure> {
+        let listing = self.first_page("").await?;
+        for other in comparable_files(file, &listing) {
+            if self.serves(other).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Lists evidence about a failed read. Its own failure must not look like a missing file.
+    async fn first_page(&self, prefix: &str) -> Result<Listing, Failure> {
+        let mut listing = Listing::default();
+        match self.list_page(prefix, None, &mut listing).await {
+            Ok(_) => Ok(listing),
+            Err(failure) if failure.exit == Exit::NotFound => {
+                Err(not_readable_now("the listing", failure))
+            }
+            Err(failure) => Err(failure),
         }
     }
 
@@ -190,28 +241,49 @@ impl BackupBucket {
             .await
     }
 
-    pub async fn list(&self, folder: &str) -> Result<Files, Failure> {
-        let first = ClientCall::new(Method::GET)
+    pub async fn list(&self, folder: &str) -> Result<Listing, Failure> {
+        let (prefix, mut listing, mut token) = (format!("{folder}/"), Listing::default(), None);
+        loop {
+            token = self.list_page(&prefix, token, &mut listing).await?;
+            if token.is_none() {
+                return Ok(listing);
+            }
+        }
+    }
+
+    /// Adds one page to `listing`, and returns the token of the next.
+    async fn list_page(
+        &self,
+        prefix: &str,
+        token: Option<String>,
+        listing: &mut Listing,
+    ) -> Result<Option<String>, Failure> {
+        let mut call = ClientCall::new(Method::GET)
             .bucket(&self.name)
             .query("list-type", "2")
-            .query("prefix", &format!("{}{folder}/", self.prefix));
-        let (mut files, mut call) = (Files::new(), first.clone());
-        loop {
-            let page = self.connection.send_xml(call).await?;
-            files.extend(page.all("Contents").filter_map(|line| {
-                let file = line.text_of("Key").strip_prefix(&self.prefix)?;
-                Some((file.to_owned(), line.text_of("Size").parse().ok()?))
-            }));
-            let token = page.text_of("NextContinuationToken");
-            match page.text_of("IsTruncated") {
-                "false" => return Ok(files),
-                "true" if !token.is_empty() => {}
-                _ => {
-                    let what = format!("{} did not return a valid S3 listing", self.endpoint);
-                    return Err(Failure::new(Exit::Failure, what));
+            .query("prefix", &format!("{}{prefix}", self.prefix));
+        if let Some(token) = token {
+            call = call.query("continuation-token", &token);
+        }
+        let page = self.connection.send_xml(call).await?;
+        for line in page.all("Contents") {
+            if let Some(file) = line.text_of("Key").strip_prefix(&self.prefix)
+                && let Ok(len) = line.text_of("Size").parse()
+            {
+                listing.files.insert(file.to_owned(), len);
+                if ARCHIVE_CLASSES.contains(&line.text_of("StorageClass")) {
+                    listing.archived.insert(file.to_owned());
                 }
             }
-            call = first.clone().query("continuation-token", token);
+        }
+        let token = page.text_of("NextContinuationToken");
+        match page.text_of("IsTruncated") {
+            "false" => Ok(None),
+            "true" if !token.is_empty() => Ok(Some(token.to_owned())),
+            _ => {
+                let what = format!("{} did not return a valid S3 listing", self.endpoint);
+                Err(Failure::new(Exit::Failure, what))
+            }
         }
     }
 }

@@ -178,7 +178,7 @@ impl BackupCatalog {
         };
         // In this order, because a running backup has a manifest before its data, and a finished
         // manifest before it deletes the unfinished one.
-        let files = destination.list(DATA).await?;
+        let files = destination.list(DATA).await?.files;
         let mut others = manifest::names(destination, UNFINISHED).await?;
         let finished = manifest::names(destination, FINISHED).await?;
         if let Some(last) = last

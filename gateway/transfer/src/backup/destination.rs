@@ -5,7 +5,7 @@
 //!
 //! Elsewhere: `BackupDestination`, through which commands use this storage (`encryption`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::Range;
@@ -22,7 +22,7 @@ use super::bucket::{BackupBucket, BackupBucketArgs};
 pub use super::encryption::BackupDestination;
 use super::key_files::plain_name;
 use super::manifest::{FINISHED, is_data};
-use super::unreadable::is_file_error;
+use super::unreadable::{is_archived, is_file_error};
 use minikv_client::connection::ServerConnection;
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::output::visible;
@@ -34,6 +34,13 @@ const DAMAGED: &str = "BackupDamaged";
 
 /// Paths within the destination, and their lengths.
 pub type Files = BTreeMap<String, u64>;
+
+#[derive(Default)]
+pub struct Listing {
+    pub files: Files,
+    /// Those of them that must be retrieved before they can be read.
+    pub archived: BTreeSet<String>,
+}
 
 pub enum BackupStorage {
     Dir(PathBuf),
@@ -67,6 +74,11 @@ pub(crate) fn as_damage(mut failure: Failure) -> Failure {
 /// Whether a file is missing, unreadable or corrupt. Other failures may be transient.
 pub fn is_damage(failure: &Failure) -> bool {
     failure.code.as_deref() == Some(DAMAGED)
+}
+
+/// Whether a new backup should do without the file, because waiting would not make it readable.
+pub(crate) fn is_unusable(failure: &Failure) -> bool {
+    is_damage(failure) || is_archived(failure)
 }
 
 /// The damage, if a failure of `read_raw` proves that the bytes do not exist.
@@ -171,12 +183,16 @@ impl BackupStorage {
     }
 
     /// All files below a folder. Data that cannot be opened has length 0, so that no backup reuses it.
-    pub async fn list(&self, folder: &str) -> Result<Files, Failure> {
+    pub async fn list(&self, folder: &str) -> Result<Listing, Failure> {
         match self {
             BackupStorage::Bucket(bucket) => bucket.list(folder).await,
             BackupStorage::Dir(dir) => {
                 let name = folder.to_owned();
-                on_file("list", dir.join(folder), move |at| list(at, &name)).await
+                let files = on_file("list", dir.join(folder), move |at| list(at, &name)).await?;
+                Ok(Listing {
+                    files,
+                    ..Listing::default()
+                })
             }
         }
     }

@@ -19,7 +19,7 @@ use minikv_model::object::encryption::backup::{CheckedBytes, WHOLE_FILE, plain_l
 use parking_lot::Mutex;
 
 use super::bucket::{BackupBucket, BackupBucketArgs};
-use super::destination::{BackupStorage, Files, damaged};
+use super::destination::{BackupStorage, Listing, damaged};
 use super::key_files::{self, ENCRYPTED, UnlockedKey};
 use super::manifest::FINISHED;
 use super::password::BackupPassword;
@@ -228,15 +228,20 @@ impl BackupDestination {
     }
 
     /// All files below a folder.
-    pub async fn list(&self, folder: &'static str) -> Result<Files, Failure> {
+    pub async fn list(&self, folder: &'static str) -> Result<Listing, Failure> {
         let is_encrypted = self.key().await?.is_some();
-        let files = self.storage.list(&self.stored_name(folder)).await?;
+        let listing = self.storage.list(&self.stored_name(folder)).await?;
         if !is_encrypted {
-            return Ok(files);
+            return Ok(listing);
         }
-        let plain =
-            |(name, len): (String, u64)| Some((name.split_once('/')?.1.to_owned(), plain_len(len)));
-        Ok(files.into_iter().filter_map(plain).collect())
+        let plain = |name: String| key_files::plain_name(&name).to_owned();
+        let files = listing.files.into_iter();
+        Ok(Listing {
+            files: files
+                .map(|(name, len)| (plain(name), plain_len(len)))
+                .collect(),
+            archived: listing.archived.into_iter().map(plain).collect(),
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! One run of `minikv backup`: check the destination, copy, verify if that is due, and prune.
 //!
 //! Always true:
-//! * nothing is pruned after a backup that is known to be incomplete or damaged;
+//! * nothing is pruned after a backup that is known to be incomplete, damaged or archived;
 //! * once damage is recorded, every run verifies its backup and copies the damaged files again.
 //!
 //! Elsewhere: when runs happen (`schedule`), which destinations are refused (`preflight`).
@@ -17,9 +17,10 @@ use minikv_base::env::clock;
 use minikv_service::tenancy::bandwidth::TenantBandwidth;
 
 use super::catalog::{self, BackupCatalog, ListedBackup};
-use super::destination::{BackupDestination, BackupStorage, is_damage};
+use super::destination::{BackupDestination, BackupStorage, is_damage, is_unusable};
 use super::manifest::{self, FINISHED, Manifest};
 use super::take::{self, BackupPlan, FinishedBackup};
+use super::unreadable::RETRIEVE;
 use super::{BackupArgs, history, preflight, prune, verify};
 use minikv_client::CliClient;
 use minikv_client::connection::ServerConnection;
@@ -98,11 +99,12 @@ impl<'a> BackupJob<'a> {
         preflight::warn_about_shared_disk(destination, &server, self.output).await;
         let mut taken = self.take(&server, self.args.full, is_new).await?;
         let mut verified = false;
-        if taken.manifest.lost() == 0 && self.is_verification_due() {
+        if taken.is_restorable() && self.is_verification_due() {
             match self.verify(&taken.manifest).await {
-                Err(failure) if is_damage(&failure) => {
+                // Only reading shows that a file is in an archive tier of Intelligent-Tiering.
+                Err(failure) if is_unusable(&failure) => {
                     self.output
-                        .hint(&failure.what, "the damaged data is being copied again now");
+                        .hint(&failure.what, "the data is being copied again now");
                     let is_full = self.damaged_files.is_empty();
                     taken = self.take(&server, is_full, false).await?;
                     self.verify(&taken.manifest).await?;
@@ -183,7 +185,7 @@ impl<'a> BackupJob<'a> {
         .await?;
         self.has_copied = true;
         let backup = &taken.manifest;
-        if backup.lost() == 0 {
+        if taken.is_restorable() {
             let event = BackupEvent::Finished {
                 name: backup.name.clone(),
                 duration_ms: began.elapsed().as_millis() as u64,
@@ -290,7 +292,7 @@ impl<'a> BackupJob<'a> {
         } = *self;
         let backup = &taken.manifest;
         // Do not prune if this backup is missing data, because older backups may still contain it.
-        let keep = args.keep.filter(|_| backup.lost() == 0);
+        let keep = args.keep.filter(|_| taken.is_restorable());
         let pruned = prune::run(destination, backup, keep, output).await;
         if keep.is_some()
             && let BackupStorage::Bucket(bucket) = destination.storage()
@@ -319,6 +321,13 @@ impl<'a> BackupJob<'a> {
             return Err(Failure::new(Exit::Failure, what));
         }
         match backup.lost() {
+            0 if taken.archived > 0 => {
+                let what = format!(
+                    "the backup was written, but {} of its files are already archived, so it cannot be restored now",
+                    taken.archived
+                );
+                Err(Failure::new(Exit::Failure, what).fix(RETRIEVE))
+            }
             0 => Ok(()),
             lost => {
                 let what = format!(

@@ -16,7 +16,7 @@ use minikv_base::env::{random, task};
 use minikv_config::Secret;
 use minikv_model::object::encryption::backup::{BackupKey, KeyFile, KeyFileError, WHOLE_FILE};
 
-use super::destination::{BackupStorage, absence, damage_failure, damaged, is_damage};
+use super::destination::{BackupStorage, absence, damage_failure, damaged, is_damage, is_unusable};
 use super::manifest::{DATA, FINISHED, UNFINISHED, compress, is_data, name_of};
 use super::password::{BackupPassword, FILE_VARIABLE};
 use minikv_client::exit::{Exit, Failure};
@@ -106,7 +106,10 @@ pub async fn unlock(
 
 /// Whether this is the key of the destination's backups.
 async fn opens_a_manifest(storage: &BackupStorage, key: &BackupKey) -> Result<bool, Failure> {
-    let files = storage.list(&format!("{ENCRYPTED}/{FINISHED}")).await?;
+    let files = storage
+        .list(&format!("{ENCRYPTED}/{FINISHED}"))
+        .await?
+        .files;
     for file in files.keys().filter(|file| name_of(file).is_some()) {
         let stored = match storage.read(file, None).await {
             Err(failure) if is_damage(&failure) => continue,
@@ -126,19 +129,19 @@ pub(crate) fn password_needed(reason: &str) -> Failure {
 }
 
 async fn is_encrypted(storage: &BackupStorage) -> Result<bool, Failure> {
-    if storage.list(FINISHED).await?.contains_key(MARKER) {
+    if storage.list(FINISHED).await?.files.contains_key(MARKER) {
         return Ok(true);
     }
     // A crash during the first write of the key leaves only a temporary file.
-    let files = storage.list(ENCRYPTED).await?;
+    let files = storage.list(ENCRYPTED).await?.files;
     let is_draft = |file: &String| file.starts_with(KEYS) && file.ends_with(".new");
     Ok(!files.keys().all(is_draft))
 }
 
 async fn plain_manifest(storage: &BackupStorage) -> Result<Option<String>, Failure> {
-    let mut files = storage.list(FINISHED).await?;
+    let mut files = storage.list(FINISHED).await?.files;
     if !matches!(storage, BackupStorage::Dir(dir) if dir.join(UNFINISHED).is_file()) {
-        files.extend(storage.list(UNFINISHED).await?);
+        files.extend(storage.list(UNFINISHED).await?.files);
     }
     let is_manifest = |file: &String| file.contains(".json.zst") && !file.starts_with(MARKER);
     Ok(files.into_keys().find(is_manifest))
@@ -146,7 +149,12 @@ async fn plain_manifest(storage: &BackupStorage) -> Result<Option<String>, Failu
 
 async fn has_plain_backups(storage: &BackupStorage) -> Result<bool, Failure> {
     Ok(plain_manifest(storage).await?.is_some()
-        || storage.list(DATA).await?.keys().any(|file| is_data(file)))
+        || storage
+            .list(DATA)
+            .await?
+            .files
+            .keys()
+            .any(|file| is_data(file)))
 }
 
 impl KeyCopies {
@@ -314,7 +322,7 @@ async fn stop_older_versions(storage: &BackupStorage) -> Result<(), Failure> {
     let marker = compress(MARKER_JSON)?;
     match storage.read(MARKER, None).await {
         Ok(found) if found == marker => {}
-        Err(failure) if !is_damage(&failure) => return Err(failure),
+        Err(failure) if !is_unusable(&failure) => return Err(failure),
         _ => storage.write(MARKER, marker).await?,
     }
     let BackupStorage::Dir(dir) = storage else {

@@ -225,7 +225,7 @@ pub async fn names(
     destination: &BackupDestination,
     folder: &'static str,
 ) -> Result<Vec<String>, Failure> {
-    let files = destination.list(folder).await?.into_keys();
+    let files = destination.list(folder).await?.files.into_keys();
     let name = |file: String| name_of(&file).map(str::to_owned);
     Ok(files.filter_map(name).collect())
 }
@@ -244,7 +244,12 @@ pub async fn finished(destination: &BackupDestination) -> Result<Vec<String>, Fa
 /// Records which backup finished last. Its manifest must exist.
 pub(crate) async fn set_newest(destination: &BackupDestination, name: &str) -> Result<(), Failure> {
     // In a versioned bucket, this keeps old versions from accumulating.
-    if destination.list(NEWEST).await?.contains_key(NEWEST_NAME) {
+    if destination
+        .list(NEWEST)
+        .await?
+        .files
+        .contains_key(NEWEST_NAME)
+    {
         destination.delete(NEWEST_NAME).await?;
     }
     let bytes = compress(name.as_bytes())?;
@@ -253,7 +258,12 @@ pub(crate) async fn set_newest(destination: &BackupDestination, name: &str) -> R
 
 /// `None` if only releases up to 0.6 have written to the destination.
 pub async fn newest(destination: &BackupDestination) -> Result<Option<String>, Failure> {
-    if !destination.list(NEWEST).await?.contains_key(NEWEST_NAME) {
+    if !destination
+        .list(NEWEST)
+        .await?
+        .files
+        .contains_key(NEWEST_NAME)
+    {
         return Ok(None);
     }
     let name = decompress(

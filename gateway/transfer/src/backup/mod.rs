@@ -37,7 +37,7 @@ mod space;
 mod stored;
 mod take;
 mod transfer;
-mod unreadable;
+pub(crate) mod unreadable;
 mod verify;
 mod versions;
 
@@ -192,7 +192,7 @@ async fn list(destination: &BackupDestination, output: Output) -> Result<(), Fai
                 ));
                 json.push(destination.with_encryption(backup.json));
             }
-            Err(failure) if destination::is_damage(&failure) => output.warn(&failure),
+            Err(failure) if destination::is_unusable(&failure) => output.warn(&failure),
             Err(failure) => return Err(failure),
         }
     }

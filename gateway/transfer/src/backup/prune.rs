@@ -25,8 +25,9 @@ use minikv_model::object::encryption::stored_ring::StoredRing;
 
 use super::bucket::BackupBucket;
 use super::catalog::{BackupCatalog, ListedBackup, is_ahead};
-use super::destination::{BackupDestination, damaged, is_damage};
+use super::destination::{BackupDestination, damaged, is_damage, is_unusable};
 use super::manifest::{self, DATA, FINISHED, Manifest, UNFINISHED, is_data};
+use super::unreadable::is_archived;
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::output::Output;
 
@@ -51,7 +52,7 @@ pub async fn run(
     let Some(keep) = keep else {
         return Ok(Vec::new());
     };
-    let mut unused = destination.list(DATA).await?;
+    let mut unused = destination.list(DATA).await?.files;
     // A host with a wrong clock may have taken this backup for dead, and deleted its files.
     for (file, len) in newest.files() {
         if unused.get(file) != Some(&len) {
@@ -95,7 +96,7 @@ pub async fn run(
         let alive_ms = match Manifest::read(destination, UNFINISHED, &name).await {
             // It may be unreadable only to this user, so it counts as running for as long as a
             // backup without a heartbeat does.
-            Err(failure) if is_damage(&failure) => manifest::time_ms_of(&name).unwrap_or(0),
+            Err(failure) if is_unusable(&failure) => manifest::time_ms_of(&name).unwrap_or(0),
             read => read?.alive_ms,
         };
         if clock::wall_ms().abs_diff(alive_ms) > DEAD_AFTER_MS {
@@ -214,6 +215,10 @@ fn reason_to_keep(backups: &[BackedUpStore], at: usize) -> Option<&'static str> 
 fn blocks_pruning(failure: Failure) -> Failure {
     if is_damage(&failure) {
         return failure.fix("delete that file; until then, --keep cannot free any space");
+    }
+    if is_archived(&failure) {
+        return failure
+            .fix("retrieve or delete that file; until then, --keep cannot free any space");
     }
     failure
 }

@@ -17,7 +17,7 @@ use minikv_proto::backup::{Pack, Packed, Page, Row};
 use minikv_state::keys::just_after;
 use prost::Message;
 
-use super::destination::is_damage;
+use super::destination::is_unusable;
 use super::manifest::{PageFile, compress};
 use super::resume::PackIndex;
 use super::stored::StoredItems;
@@ -84,7 +84,7 @@ impl<'a> Space<'a> {
             .filter(|at| (at.group, at.space) == own)
         {
             let page = match page::read(self.taking.destination, named).await {
-                Err(failure) if is_damage(&failure) => {
+                Err(failure) if is_unusable(&failure) => {
                     self.taking.output.warn(&failure);
                     continue;
                 }

@@ -5,7 +5,8 @@
 //!   the finished manifest exists. This keeps `prune` from deleting files that the backup needs,
 //!   and lets the next backup resume where this one stopped;
 //! * the backup is finished only if its rows match the groups' digests and every file that it
-//!   references exists.
+//!   references exists;
+//! * files that are listed as archived are not reused.
 //!
 //! All state belongs to the main thread. Work on the data itself runs on other threads.
 
@@ -27,14 +28,14 @@ use minikv_node::backup::{HoldRenewal, spaces_of};
 use minikv_service::tenancy::bandwidth::Bandwidth;
 
 use super::catalog::BackupCatalog;
-use super::destination::{BackupDestination, BackupStorage, Files, damaged, is_damage};
+use super::destination::{BackupDestination, BackupStorage, Files, Listing, damaged, is_unusable};
 use super::manifest::{self, DATA, FINISHED, Manifest, PageFile, UNFINISHED};
 use super::pack_buffers::PackBuffers;
 use super::resume::{self, MIN_PACK_BYTES, PACK_TIME, PackIndex, ResumeState};
 use super::source::{BackupSource, check_store};
 use super::space;
 use minikv_client::CliClient;
-use minikv_client::exit::Failure;
+use minikv_client::exit::{Failure, FailureKind};
 use minikv_client::interrupt::until_stopped;
 use minikv_client::output::Output;
 
@@ -49,6 +50,15 @@ pub struct FinishedBackup {
     pub written: u64,
     pub paused_ms: u64,
     pub missing_key: Option<String>,
+    /// How many of its files were archived before it finished.
+    pub archived: usize,
+}
+
+impl FinishedBackup {
+    /// Whether it has all data, and none of its files is known to be archived.
+    pub fn is_restorable(&self) -> bool {
+        self.manifest.lost() == 0 && self.archived == 0
+    }
 }
 
 /// State shared by all spaces of a backup.
@@ -62,6 +72,7 @@ pub struct RunningBackup<'a> {
     damaged_files: &'a BTreeSet<String>,
     files: Cell<u64>,
     written: Cell<u64>,
+    archived: Cell<usize>,
     /// The bytes that the destination takes in `PACK_TIME`.
     writable_in_time: Cell<u64>,
     /// The value of `written` from which the unfinished manifest should be written again.
@@ -116,6 +127,7 @@ pub async fn run(
         damaged_files,
         files: Cell::default(),
         written: Cell::default(),
+        archived: Cell::default(),
         writable_in_time: Cell::new(u64::MAX),
         next_save: Cell::default(),
         next_heartbeat: Cell::new(clock::now()),
@@ -149,6 +161,7 @@ pub async fn run(
     Ok(FinishedBackup {
         manifest,
         written: taking.written.get(),
+        archived: taking.archived.get(),
         paused_ms: taking.source.begun.paused_ms,
         missing_key: taking.source.begun.missing_key.clone(),
     })
@@ -253,8 +266,17 @@ impl RunningBackup<'_> {
         // A heartbeat that is still being written would outlive the deletion of its manifest.
         let _saving = self.saving.lock().await;
         let manifest = self.manifest.borrow();
+        let archived = manifest
+            .files()
+            .filter(|(file, _)| there.archived.contains(*file));
+        self.archived.set(
+            archived
+                .map(|(file, _)| file)
+                .collect::<BTreeSet<_>>()
+                .len(),
+        );
         let mut files = manifest.files();
-        match files.find(|(file, len)| there.get(*file) != Some(len)) {
+        match files.find(|(file, len)| there.files.get(*file) != Some(len)) {
             Some((file, _)) => Err(damaged(file, "disappeared while the backup was running")),
             None => manifest.check_digests(&digests),
         }
@@ -284,14 +306,26 @@ impl RunningBackup<'_> {
         if let Some(name) = newest.as_ref().filter(|_| !full) {
             match Manifest::read(self.destination, FINISHED, name).await {
                 Ok(earlier) => pages = earlier.pages,
-                Err(failure) if is_damage(&failure) => self.output.warn(&failure),
+                Err(failure) if is_unusable(&failure) => self.output.warn(&failure),
                 Err(failure) => return Err(failure),
             }
         }
         let (runs, ended) = self.unfinished_runs(newest.as_ref()).await?;
-        let mut files = self.destination.list(DATA).await?;
-        files.retain(|file, _| !self.damaged_files.contains(file));
-        pages.retain(|page| !self.damaged_files.contains(&page.file));
+        let Listing {
+            mut files,
+            archived,
+        } = self.destination.list(DATA).await?;
+        let mut packs = pages.iter().flat_map(|page| &page.packs);
+        if packs.any(|(file, _)| archived.contains(file)) {
+            self.output.hint(
+                "files of the last backup are archived, so their data is copied again",
+                "exclude this destination from rules that archive objects",
+            );
+        }
+        let is_usable =
+            |file: &String| !self.damaged_files.contains(file) && !archived.contains(file);
+        files.retain(|file, _| is_usable(file));
+        pages.retain(|page| is_usable(&page.file));
         let mut state = ResumeState::new(full);
         state.inherit(runs, &pages, &files);
         pages.extend(state.pages.iter().cloned());
@@ -332,7 +366,10 @@ impl RunningBackup<'_> {
             && let Some(name) = begun.pop()
         {
             let run = match Manifest::read(self.destination, UNFINISHED, &name).await {
-                Err(failure) if is_damage(&failure) => {
+                // Resuming only saves time.
+                Err(failure)
+                    if is_unusable(&failure) || failure.kind == FailureKind::DownloadsRefused =>
+                {
                     self.output.warn(&failure);
                     continue;
                 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::transfer::BucketConnection;
 use minikv_client::ClientCall;
-use minikv_client::exit::{Exit, Failure};
+use minikv_client::exit::Failure;
 use minikv_client::output::Output;
 
 /// Files whose current version is a delete marker, each with the ID of the newest version below it.
@@ -56,7 +56,7 @@ impl FileVersions {
             return Ok(());
         }
         let call = ClientCall::new(Method::DELETE).bucket(bucket).key(key);
-        let (response, _) = connection.send(call).await?;
+        let response = send_delete(connection, call).await?;
         // If versioning is suspended, only a deletion reveals it.
         let marker = response.get("x-amz-delete-marker");
         if !was_versioned && marker.is_some_and(|marker| marker == "true") {
@@ -146,6 +146,19 @@ fn next_page(bucket: &str, prefix: &str, page: &Element) -> Option<ClientCall> {
     })
 }
 
+/// An attempt whose response was lost may have deleted the object. Some stores then respond with 404.
+async fn send_delete(
+    connection: &BucketConnection,
+    call: ClientCall,
+) -> Result<HeaderMap, Failure> {
+    match connection.send(call).await {
+        Err(failure) if matches!(failure.code.as_deref(), Some("NoSuchKey" | "NoSuchVersion")) => {
+            Ok(HeaderMap::new())
+        }
+        sent => Ok(sent?.0),
+    }
+}
+
 /// Returns whether the key had any versions.
 async fn delete_all(
     connection: &BucketConnection,
@@ -155,12 +168,7 @@ async fn delete_all(
     let ids = version_ids(connection, bucket, key).await?;
     for id in &ids {
         let call = ClientCall::new(Method::DELETE).bucket(bucket).key(key);
-        // An attempt whose response was lost may have deleted it.
-        if let Err(failure) = connection.send(call.query("versionId", id)).await
-            && failure.exit != Exit::NotFound
-        {
-            return Err(failure);
-        }
+        send_delete(connection, call.query("versionId", id)).await?;
     }
     Ok(!ids.is_empty())
 }

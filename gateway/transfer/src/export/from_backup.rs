@@ -26,6 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{ExportSummary, Object, PARALLEL, Pass, Selection};
 use crate::backup::reader::{BackedUpObject, BackupReader};
+use crate::backup::unreadable::blocks_all_reads;
 use minikv_client::exit::{Exit, Failure, chain};
 use minikv_client::output::Output;
 
@@ -67,7 +68,7 @@ impl<'a> BackupExport<'a> {
                 let mut found = match self.reader.objects(&mut range).await {
                     Ok(Some(found)) => found,
                     Ok(None) => break,
-                    Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
+                    Err(failure) if blocks_all_reads(&failure) => return Err(failure),
                     // A file whose object cannot be listed is not written either. The next pass reports it.
                     Err(_) if pass.is_preliminary() => break,
                     // The other shards have pages of their own.
@@ -99,7 +100,7 @@ impl<'a> BackupExport<'a> {
                 read_ahead_unordered(stream::iter(writes), PARALLEL, async |mut writes| {
                     while let Some((object, written)) = writes.next().await {
                         match written {
-                            Err(failure) if failure.exit == Exit::Unavailable => {
+                            Err(failure) if blocks_all_reads(&failure) => {
                                 return Err(failure);
                             }
                             written => done.count(self.bucket, object, written, bar, self.output),
