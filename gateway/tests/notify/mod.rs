@@ -6,6 +6,7 @@ pub mod receiver;
 use crate::process::signed;
 
 mod brokers;
+mod dead_connections;
 mod event_fields;
 mod kafka_quota;
 mod manual;

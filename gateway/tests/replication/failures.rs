@@ -72,3 +72,31 @@ fn failure_stays_listed_until_it_is_repaired_or_dismissed() {
         .run(&["replication", "dismiss", "photos", "--key", "buried"]);
     assert_eq!(pair.status()["failed"], 0);
 }
+
+/// Google Cloud Storage responds with 404 if a key has no current version.
+#[test]
+fn delete_of_a_key_that_the_site_lacks_is_no_failure() {
+    let there = Side::start();
+    let relay = Relay::start(&there.address, |head| {
+        if head.starts_with("DELETE /photos/gone ") {
+            fail(404, "NoSuchKey")
+        } else {
+            Action::Forward
+        }
+    });
+    let pair = through(there, &relay);
+    pair.here.delete("/photos/gone");
+    pair.here.put("/photos/gone", "back");
+    wait_for(&pair, "the later version arrives", |_| {
+        pair.there.versions("gone").len() == 1
+    });
+    assert_eq!(
+        relay
+            .heads()
+            .concat()
+            .matches("DELETE /photos/gone ")
+            .count(),
+        1
+    );
+    assert_eq!(pair.status()["failed"], 0);
+}

@@ -27,6 +27,8 @@ struct Shared {
     status: AtomicU16,
     /// The delay before each response.
     delay_ms: AtomicU64,
+    /// The header lines and the body of its responses.
+    details: Mutex<(&'static str, Vec<u8>)>,
     is_dead: AtomicBool,
 }
 
@@ -71,6 +73,10 @@ impl Collector {
         self.shared.status.store(status, Ordering::SeqCst);
         let delay = after.as_millis() as u64;
         self.shared.delay_ms.store(delay, Ordering::SeqCst);
+    }
+
+    pub fn respond_with(&self, headers: &'static str, body: Vec<u8>) {
+        *self.shared.details.lock() = (headers, body);
     }
 
     /// The number of messages received, including rejected ones.
@@ -168,6 +174,12 @@ fn serve(stream: &TcpStream, shared: &Shared) -> Option<()> {
         }
         shared.heads.lock().push(head);
     }
-    let answer = format!("HTTP/1.1 {status} Said\r\ncontent-length: 0\r\n\r\n");
-    (&*stream).write_all(answer.as_bytes()).ok()
+    let (headers, body) = shared.details.lock().clone();
+    let head = format!(
+        "HTTP/1.1 {status} Said\r\n{headers}content-length: {}\r\n\r\n",
+        body.len()
+    );
+    (&*stream)
+        .write_all(&[head.into_bytes(), body].concat())
+        .ok()
 }

@@ -5,7 +5,12 @@ mod explain;
 use std::time::{Duration, Instant};
 
 use collector::{Collector, text};
+use minikv_tests::Poller;
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceResponse,
+};
 use process::{Server, http, ok};
+use prost::Message;
 use signed::Key;
 use tempfile::TempDir;
 
@@ -208,6 +213,48 @@ fn failing_collector_does_not_slow_requests() {
     let (code, took) = world.server.stop();
     assert_eq!(code, Some(0));
     assert!(took < Duration::from_secs(10), "{took:?}");
+}
+
+#[test]
+fn rejected_spans_count_as_lost_and_a_warning_is_only_logged() {
+    let collector = Collector::start();
+    let world = World::start(&collector.url(), &[]);
+    for (rejected_spans, message) in [(0, "deprecated"), (1, "too old")] {
+        let error_message = message.to_owned();
+        let partial_success = Some(ExportTracePartialSuccess {
+            rejected_spans,
+            error_message,
+        });
+        collector.respond_with(
+            "",
+            ExportTraceServiceResponse { partial_success }.encode_to_vec(),
+        );
+        assert_eq!(world.s3("HEAD", "/demo", &[], b""), 200);
+        Poller::within_secs(30).until_blocking("the message is logged", || {
+            let log = std::fs::read_to_string(world.home.path().join("server.log"));
+            log.unwrap().contains(message)
+        });
+        let lost = world.metric("minikv_trace_lost_requests_total");
+        assert_eq!(lost, rejected_spans.unsigned_abs());
+    }
+    assert_eq!(collector.asked(), 2);
+}
+
+#[test]
+fn collector_is_not_contacted_before_its_retry_after() {
+    let collector = Collector::start();
+    collector.answer(429, Duration::ZERO);
+    collector.respond_with("retry-after: 4\r\n", Vec::new());
+    let world = World::start(&collector.url(), &[]);
+    let began = Instant::now();
+    // A full queue does not shorten the pause either.
+    Poller::within_secs(60)
+        .every_ms(1)
+        .until_blocking("the export is retried", || {
+            assert_eq!(world.s3("HEAD", "/demo", &[], b""), 200);
+            collector.asked() > 1
+        });
+    assert!(began.elapsed() >= Duration::from_secs(4));
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //! * a guarded client never connects to an address that `address` rejects, and never sends a proxy
 //!   a name that resolves to one locally;
 //! * a request is sent at most once, and redirects are returned like any other response;
+//! * a load balancer that silently forgets its connections costs one timeout, not one for each;
 //! * `OutboundClient::new`, which webhooks and traces use, is guarded and ignores proxies.
 //!
 //! Elsewhere: signing, retries and region redirects for S3 stores (`store`).
@@ -34,10 +35,11 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use minikv_base::env::clock::timeout;
+use minikv_base::env::clock::{self, Instant, timeout};
 use minikv_base::env::host::resolve_own_name;
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, ServerName};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
@@ -51,9 +53,16 @@ use super::trust::{Trusted, unverified_connector};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for `post` and for a proxy's CONNECT, from the request to the end of its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum size of a response to `post` that is read and discarded. A longer response closes
-/// the connection.
+/// A longer response to `post` is discarded, and closes the connection.
 const MAX_POST_RESPONSE: usize = 64 << 10;
+/// A connection is not reused after this long. It is less than the timeout of a request, so that
+/// when a request times out on a dead connection, the idle ones have expired.
+const MAX_IDLE: Duration = Duration::from_secs(20);
+/// Keeps firewalls from forgetting a silent connection, and ends a dead one after a minute.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(15))
+    .with_interval(Duration::from_secs(5))
+    .with_retries(9);
 
 pub type Outgoing = UnsyncBoxBody<Bytes, io::Error>;
 
@@ -100,9 +109,9 @@ pub enum SendError {
     Store(String),
 }
 
-pub(super) fn require_success(status: StatusCode) -> Result<StatusCode, SendError> {
+pub(crate) fn require_success(status: StatusCode) -> Result<(), SendError> {
     match status {
-        status if status.is_success() => Ok(status),
+        status if status.is_success() => Ok(()),
         status if status.is_redirection() => Err(SendError::Redirect(status)),
         status => Err(SendError::Refused(status)),
     }
@@ -142,8 +151,9 @@ pub struct OutboundClient {
     url: TargetUrl,
     connector: Connector,
     proxy: Result<Option<Proxy>, String>,
-    /// A connection is ready again when its last response has been read.
-    pool: Mutex<Vec<SendRequest<Outgoing>>>,
+    /// With the time at which each one's last response began, oldest first. A connection is ready
+    /// again when that response has been read.
+    pool: Mutex<Vec<(SendRequest<Outgoing>, Instant)>>,
     pub(super) opened: AtomicU64,
 }
 
@@ -167,7 +177,7 @@ impl OutboundClient {
     }
 
     /// A guarded client with the same settings, for a URL taken from a response.
-    pub(crate) fn redirected(&self, url: TargetUrl) -> OutboundClient {
+    pub fn redirected(&self, url: TargetUrl) -> OutboundClient {
         let connector = Connector {
             is_guarded: true,
             ..self.connector.clone()
@@ -175,17 +185,13 @@ impl OutboundClient {
         OutboundClient::with(url, connector)
     }
 
-    /// Posts a body to the URL. Any status other than a success is an error.
-    pub async fn post(&self, headers: &HeaderMap, body: &Bytes) -> Result<StatusCode, SendError> {
-        require_success(self.post_unchecked(headers, body).await?.status)
-    }
-
-    /// Like `post`, but returns the head of any response.
-    pub(super) async fn post_unchecked(
+    /// Posts a body to the URL, and returns the response whatever its status. Its body is empty if
+    /// that cannot be read.
+    pub(crate) async fn post(
         &self,
         headers: &HeaderMap,
         body: &Bytes,
-    ) -> Result<http::response::Parts, SendError> {
+    ) -> Result<Response<Bytes>, SendError> {
         let request = || {
             let request = Request::builder().method(Method::POST).uri(self.url.path());
             let mut request = request
@@ -208,9 +214,9 @@ impl OutboundClient {
                 response => response?,
             };
             let (head, body) = response.into_parts();
-            // The body is read only so that the connection can be reused.
-            drop(Limited::new(body, MAX_POST_RESPONSE).collect().await);
-            Ok::<_, SendError>(head)
+            let body = Limited::new(body, MAX_POST_RESPONSE).collect().await;
+            let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+            Ok::<_, SendError>(Response::from_parts(head, body))
         };
         timeout(RESPONSE_TIMEOUT, sent)
             .await
@@ -242,13 +248,17 @@ impl OutboundClient {
             while let Some(mut kept) = self.take_ready().await {
                 match kept.try_send_request(request).await {
                     Ok(response) => {
-                        self.pool.lock().push(kept);
+                        self.pool.lock().push((kept, clock::now()));
                         return Ok(response);
                     }
                     // If the server has closed an idle connection, nothing was sent.
                     Err(mut error) => match error.take_message() {
                         Some(not_sent) => request = not_sent,
-                        None => return Err(broken(error.into_error())),
+                        None => {
+                            // The others are probably dead too, and each would cost an attempt.
+                            self.pool.lock().retain(|(other, _)| !other.is_ready());
+                            return Err(broken(error.into_error()));
+                        }
                     },
                 }
             }
@@ -263,7 +273,7 @@ impl OutboundClient {
         let mut connection = self.connect().await?;
         self.opened.fetch_add(1, Ordering::Relaxed);
         let response = connection.send_request(request).await.map_err(broken)?;
-        self.pool.lock().push(connection);
+        self.pool.lock().push((connection, clock::now()));
         Ok(response)
     }
 
@@ -271,9 +281,11 @@ impl OutboundClient {
         for _ in 0..2 {
             {
                 let mut pool = self.pool.lock();
-                pool.retain(|kept| !kept.is_closed());
-                if let Some(at) = pool.iter().position(SendRequest::is_ready) {
-                    return Some(pool.swap_remove(at));
+                pool.retain(|(kept, used)| {
+                    !kept.is_closed() && (used.elapsed() < MAX_IDLE || !kept.is_ready())
+                });
+                if let Some(at) = pool.iter().rposition(|(kept, _)| kept.is_ready()) {
+                    return Some(pool.remove(at).0);
                 }
                 if pool.is_empty() {
                     return None;
@@ -384,10 +396,14 @@ pub(crate) async fn connect_tcp(url: &TargetUrl, is_guarded: bool) -> Result<Tcp
         // Disable Nagle's algorithm so that a small request does not wait for the previous one
         // to be acknowledged.
         stream.set_nodelay(true).map_err(failed)?;
+        let socket = SockRef::from(&stream);
+        if let Err(cause) = socket.set_tcp_keepalive(&KEEPALIVE) {
+            tracing::debug!(%cause, "cannot enable keepalive for a connection");
+        }
         // The kernel would otherwise accept 4 MiB at once. While a slow link carries them, the upload
         // would seem to have stalled. Data in flight is not limited.
         #[cfg(target_os = "linux")]
-        if let Err(cause) = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(256 << 10) {
+        if let Err(cause) = socket.set_tcp_notsent_lowat(256 << 10) {
             tracing::debug!(%cause, "cannot limit the unsent data of a connection");
         }
         Ok(stream)

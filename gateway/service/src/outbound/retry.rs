@@ -8,10 +8,11 @@
 
 use std::time::Duration;
 
-use http::StatusCode;
+use http::header::RETRY_AFTER;
+use http::{HeaderMap, StatusCode};
 use minikv_base::env::{clock, random};
 use minikv_config::Environment;
-use minikv_model::object::span;
+use minikv_model::object::{dates, span};
 
 const ATTEMPTS: &str = "MINIKV_OUTBOUND_ATTEMPTS";
 const TIMEOUT: &str = "MINIKV_OUTBOUND_TIMEOUT_SECONDS";
@@ -35,7 +36,7 @@ pub enum Transient {
     Interrupted,
     /// 500, or another error of the store itself.
     Internal,
-    /// 503 or 429, with the delay from `Retry-After`.
+    /// 503, 429 or a conflict with a concurrent request, with the delay from `Retry-After`.
     Throttled(Option<Duration>),
     TimedOut,
 }
@@ -48,7 +49,9 @@ impl Transient {
         retry_after: Option<Duration>,
     ) -> Option<Transient> {
         match (status.as_u16(), code) {
-            (429 | 503, _) | (_, "SlowDown" | "ServiceUnavailable") => {
+            (429 | 503, _)
+            | (_, "SlowDown" | "ServiceUnavailable")
+            | (409, "OperationAborted" | "ConditionalRequestConflict") => {
                 Some(Transient::Throttled(retry_after))
             }
             (502 | 504, _) => Some(Transient::Interrupted),
@@ -56,6 +59,17 @@ impl Transient {
             _ => None,
         }
     }
+}
+
+/// The delay that a response asks for, in seconds or as a date.
+pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
+    let until_date =
+        || Some(dates::parse_http_date(text)?.saturating_sub(clock::wall_ms() / 1_000));
+    text.parse()
+        .ok()
+        .or_else(until_date)
+        .map(Duration::from_secs)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

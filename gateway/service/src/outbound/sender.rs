@@ -61,16 +61,14 @@ impl Sender {
     pub async fn send(&self, message: &EventMessage) -> Result<Delivery, SendError> {
         let delivery = match self {
             Sender::Webhook(client, headers) => {
-                let head = client
-                    .post_unchecked(headers, &message.body().into())
-                    .await?;
+                let response = client.post(headers, &message.body().into()).await?;
                 // With `Retry-After`, the limit is temporary.
-                if head.status == StatusCode::PAYLOAD_TOO_LARGE
-                    && !head.headers.contains_key(RETRY_AFTER)
+                if response.status() == StatusCode::PAYLOAD_TOO_LARGE
+                    && !response.headers().contains_key(RETRY_AFTER)
                 {
                     Delivery::TooLarge
                 } else {
-                    require_success(head.status)?;
+                    require_success(response.status())?;
                     Delivery::Accepted
                 }
             }
@@ -90,10 +88,8 @@ impl Sender {
             return self.send(&message).await.map(drop);
         };
         let body = json!({ "Service": "minikv", "Event": message.event, "Time": rfc3339(now_ms) });
-        client
-            .post(headers, &Bytes::from(body.to_string()))
-            .await
-            .map(drop)
+        let response = client.post(headers, &Bytes::from(body.to_string())).await?;
+        require_success(response.status())
     }
 }
 

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, RETRY_AFTER};
+use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH};
 use http::response::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -29,7 +29,7 @@ use super::copy::check_sendable;
 use super::redirect::Redirect;
 use super::request::RequestBody;
 pub use super::request::StoreRequest;
-use super::retry::{Backoff, RetryPolicy, Transient};
+use super::retry::{Backoff, RetryPolicy, Transient, retry_after};
 use super::stall::{Activity, ResponseBody};
 use super::xml::Element;
 
@@ -100,12 +100,7 @@ impl StoreError {
                 code,
                 headers,
                 ..
-            } => {
-                let seconds = headers
-                    .get(RETRY_AFTER)
-                    .and_then(|value| value.to_str().ok()?.parse().ok());
-                Transient::of_response(*status, code, seconds.map(Duration::from_secs))
-            }
+            } => Transient::of_response(*status, code, retry_after(headers)),
             StoreError::Unreached(error) => match error {
                 SendError::Name(..) | SendError::Connect(..) => Some(Transient::Unreachable),
                 SendError::Broken(_) => Some(Transient::Interrupted),

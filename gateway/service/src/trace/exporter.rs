@@ -5,7 +5,8 @@
 //! * if the collector is unreachable, slow or rejects messages, traces are dropped and counted,
 //!   and the job `trace-export` reports the error. Requests are not affected;
 //! * a message is retried only after failures that OTLP defines as temporary, with at most
-//!   `MAX_TRIES` attempts.
+//!   `MAX_TRIES` attempts;
+//! * until the server stops, nothing is sent before the collector's `Retry-After` has passed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, StatusCode};
-use minikv_base::env::{clock, task};
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::task;
 use minikv_base::jobs::{Job, JobError, Jobs};
 use minikv_config::Telemetry;
 use parking_lot::Mutex;
@@ -23,16 +25,18 @@ use prost::Message;
 use tokio::sync::Notify;
 
 use super::context::{Span, SpanIdGenerator, span};
-use super::otlp::{self, Resource, Writer};
+use super::otlp::{self, PartialSuccess, Resource, Writer};
 use super::{BucketKeyResolver, RequestRecord};
 use crate::outbound::address::TargetUrl;
-use crate::outbound::client::{OutboundClient, SendError};
+use crate::outbound::client::{OutboundClient, SendError, require_success};
+use crate::outbound::retry::retry_after;
 
 /// Maximum requests per message.
 const MAX_TOGETHER: usize = 512;
 const MAX_TRIES: u32 = 5;
 /// The delay before the second attempt. It doubles each time.
 const RETRY: Duration = Duration::from_secs(1);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 /// After a failure, an idle server sends an empty export this often, to notice that the collector is back.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -147,7 +151,8 @@ impl Exporter {
 
     async fn run(self, client: OutboundClient, job: Job) {
         let mut is_failing = false;
-        let mut tried_at = clock::now();
+        let (mut tried_at, mut not_before) = (clock::now(), clock::now());
+        let mut last_warning = String::new();
         loop {
             let is_last = self.is_stopping();
             let _ = match is_last {
@@ -158,21 +163,36 @@ impl Exporter {
             let mut next = self.next().or(is_probe_due.then(Vec::new));
             while let Some(requests) = next {
                 let count = requests.len() as u64;
-                let sent = self.send(&client, &requests).await;
-                job.report(sent.as_ref().map_err(JobError::transient));
-                match sent {
-                    Ok(()) => {
-                        self.0.sent.fetch_add(count, Ordering::Relaxed);
-                        if std::mem::take(&mut is_failing) {
-                            tracing::info!("the collector is accepting traces again");
-                        }
+                let (lost, error) = match self.send(&client, &requests, &mut not_before).await {
+                    Ok(PartialSuccess {
+                        rejected_spans: spans @ 1..,
+                        error_message,
+                    }) => {
+                        // The collector does not say which, so each may belong to another request.
+                        let error = format!("it rejected {spans} spans: {error_message}");
+                        (count.min(spans.unsigned_abs()), Some(error))
                     }
-                    Err(error) => {
-                        self.0.lost.fetch_add(count, Ordering::Relaxed);
-                        if !std::mem::replace(&mut is_failing, true) {
-                            tracing::warn!(%error, "the collector is not accepting traces; they are dropped");
+                    Ok(PartialSuccess {
+                        error_message: warning,
+                        ..
+                    }) => {
+                        if !warning.is_empty() && warning != last_warning {
+                            tracing::warn!(warning, "the collector accepted traces with a warning");
+                            last_warning = warning;
                         }
+                        (0, None)
                     }
+                    Err(error) => (count, Some(error.to_string())),
+                };
+                self.0.sent.fetch_add(count - lost, Ordering::Relaxed);
+                self.0.lost.fetch_add(lost, Ordering::Relaxed);
+                job.report(error.as_ref().map(JobError::transient).map_or(Ok(()), Err));
+                match (std::mem::replace(&mut is_failing, error.is_some()), error) {
+                    (true, None) => tracing::info!("the collector is accepting traces again"),
+                    (false, Some(error)) => {
+                        tracing::warn!(%error, "the collector is not accepting traces; they are dropped");
+                    }
+                    _ => {}
                 }
                 tried_at = clock::now();
                 next = self.next();
@@ -190,11 +210,13 @@ impl Exporter {
         (count > 0).then(|| queue.drain(..count).collect())
     }
 
+    /// `not_before` is the earliest time for an attempt. It also applies to the next message.
     async fn send(
         &self,
         client: &OutboundClient,
         requests: &[RequestRecord],
-    ) -> Result<(), SendError> {
+        not_before: &mut Instant,
+    ) -> Result<PartialSuccess, SendError> {
         let writer = Writer {
             resource: &self.0.resource,
             named: &*self.0.named,
@@ -206,22 +228,29 @@ impl Exporter {
         let mut headers = self.0.telemetry.headers.clone();
         let protobuf = HeaderValue::from_static("application/x-protobuf");
         headers.insert(CONTENT_TYPE, protobuf);
-        let mut wait = RETRY;
-        for tried in 1.. {
-            let sent = client.post(&headers, &body);
-            let sent = clock::timeout(self.0.telemetry.timeout, sent).await;
-            match sent.unwrap_or(Err(SendError::TimedOut)) {
-                Ok(_) => return Ok(()),
-                Err(error) if tried == MAX_TRIES || self.is_stopping() || !is_temporary(&error) => {
-                    return Err(error);
-                }
-                Err(_) => {}
+        let mut tried = 0;
+        loop {
+            // A server that is stopping does not wait for the collector.
+            while clock::now() < *not_before && !self.is_stopping() {
+                let rest = not_before.since(clock::now());
+                let _ = clock::timeout(rest, self.0.is_due.notified()).await;
             }
-            // A server that is stopping does not wait for an unreachable collector.
-            let _ = clock::timeout(wait, self.0.is_due.notified()).await;
-            wait *= 2;
+            let sent = clock::timeout(self.0.telemetry.timeout, client.post(&headers, &body)).await;
+            let (error, asked) = match sent.unwrap_or(Err(SendError::TimedOut)) {
+                Ok(response) => match require_success(response.status()) {
+                    Ok(()) => return Ok(PartialSuccess::read(response.body())),
+                    Err(error) => (error, retry_after(response.headers())),
+                },
+                Err(error) => (error, None),
+            };
+            let asked = asked.unwrap_or_default().min(MAX_RETRY_AFTER);
+            *not_before = clock::now() + asked;
+            if tried + 1 == MAX_TRIES || self.is_stopping() || !is_temporary(&error) {
+                return Err(error);
+            }
+            *not_before = clock::now() + asked.max(RETRY * (1 << tried));
+            tried += 1;
         }
-        Ok(())
     }
 }
 

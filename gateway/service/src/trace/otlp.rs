@@ -23,6 +23,32 @@ pub struct ExportRequest {
 }
 
 #[derive(Clone, PartialEq, Message)]
+struct ExportResponse {
+    #[prost(message, optional, tag = "1")]
+    partial_success: Option<PartialSuccess>,
+}
+
+/// A message without rejected spans is a warning.
+#[derive(Clone, PartialEq, Message)]
+pub struct PartialSuccess {
+    #[prost(int64, tag = "1")]
+    pub rejected_spans: i64,
+    #[prost(string, tag = "2")]
+    pub error_message: String,
+}
+
+impl PartialSuccess {
+    /// Empty unless the body of a successful response reports one.
+    pub fn read(body: &[u8]) -> PartialSuccess {
+        let response = ExportResponse::decode(body).unwrap_or_default();
+        let mut partial = response.partial_success.unwrap_or_default();
+        let printable = partial.error_message.chars().filter(|c| !c.is_control());
+        partial.error_message = printable.take(300).collect();
+        partial
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
 struct ResourceSpans {
     #[prost(message, optional, tag = "1")]
     resource: Option<Resource>,
