@@ -206,6 +206,25 @@ def oversized(deployment: Deployment) -> str:
     return "2 events dropped and reported"
 
 
+def discarded(deployment: Deployment) -> str:
+    """Mosquitto does not announce its `message_size_limit`. With each QoS, an event above it is reported, and the next one arrives."""
+    broker = deployment.broker
+    assert isinstance(broker, Mosquitto)
+    broker.restart_with("message_size_limit 2000")
+    deployment.cleanup.callback(broker.restart_with, Mosquitto.limit)
+    for qos in "12":
+        deployment.variables["MINIO_NOTIFY_MQTT_QOS_PRIMARY"] = qos
+        server = deployment.minikv(f"discarded{qos}")
+        deployment.add_bucket(server.s3, "large")
+        for length in 1500, 1:
+            s3_client(server.s3).put_object(Bucket="large", Key="a.jpg", Body=bytes(length), Metadata={"note": "x" * length})
+        (message,) = until("the small event arrives", broker.receive, 60)
+        listed = server.command("target", "ls")
+        assert record_of(message)["s3"]["object"]["size"] == 1 and (listed.get("dropped") or {}).get("count") == 1, (message, listed)
+        server.kill()
+    return "1 event dropped and reported with each QoS"
+
+
 def quota(deployment: Deployment) -> str:
     """Kafka stores each event once, even if a pause is longer than minikv's timeout."""
     broker, server = deployment.broker, deployment.minikv("throttled")
@@ -366,9 +385,9 @@ def repeats(deployment: Deployment) -> str:
 
 
 TESTS: dict[str, Callable[[Deployment], str]] = {
-    test.__name__: test for test in (migration, replacement, objects, oversized, quota, crashes, connections, repeats)
+    test.__name__: test for test in (migration, replacement, objects, oversized, discarded, quota, crashes, connections, repeats)
 }
-ONLY_WITH = {"objects": "redis", "quota": "kafka", "repeats": "redis-hash"}
+ONLY_WITH = {"discarded": "mqtt", "objects": "redis", "quota": "kafka", "repeats": "redis-hash"}
 
 
 def test_broker(binary: str, name: str, tests: list[str]) -> list[bool]:

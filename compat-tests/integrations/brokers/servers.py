@@ -193,12 +193,14 @@ class Mosquitto(Broker):
     """Acknowledges a message before it has saved it."""
 
     kind, tls_scheme, is_durable = "mqtt", "mqtts", False
-    limits_size = False
+    limit = f"max_packet_size {MAX_MESSAGE_BYTES}"
 
     def start(self) -> None:
         subprocess.run(["mosquitto_passwd", "-b", "-c", "passwords", USER, PASSWORD], cwd=self.home, check=True)
         settings = f"""user {self.home.owner()}
             password_file passwords
+            acl_file {self.write('acl', f'user {USER}\ntopic events')}
+            {self.limit}
             max_queued_messages 0
             persistence true
             autosave_on_changes true
@@ -239,3 +241,12 @@ class Mosquitto(Broker):
     def cases(self) -> Iterator[Case]:
         yield from super().cases()
         yield self.url, self.options() | {"qos": "2"}, None
+        for qos in "12":
+            yield self.url, self.options() | {"qos": qos, "topic": "denied"}, "not authorized"
+
+    def restart_with(self, limit: str) -> None:
+        # A clean shutdown saves the consumer's session.
+        self.daemon.terminate()
+        self.daemon.wait(60)
+        self.limit = limit
+        self.start()

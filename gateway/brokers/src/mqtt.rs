@@ -1,129 +1,121 @@
-//! Publishes to an MQTT 3.1.1 topic with QoS 1 or 2.
+//! Publishes to an MQTT topic with QoS 1 or 2.
 //!
-//! Only the library's codec is used: its client neither accepts an open connection, nor tells a caller
-//! when its own message was acknowledged.
+//! Always true: MQTT 5 is used if the broker supports it. In 3.1.1, a broker cannot reject a message,
+//! so it acknowledges one that it discards.
+//!
+//! Elsewhere: the packets of both versions (`mqtt_socket`).
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::Either;
-use futures::{SinkExt, StreamExt};
+use futures::future::{self, Either};
+use minikv_base::env::clock;
 use minikv_base::env::task::race;
-use minikv_base::env::{clock, random};
 use minikv_service::outbound::broker::{
-    BrokerConnection, BrokerError, BrokerTarget, Delivery, EventMessage, Stream,
+    BrokerConnection, BrokerError, BrokerTarget, Delivery, EventMessage,
 };
-use rumqttc::{Codec, Connect, ConnectReturnCode, Packet, PubAck, PubComp, PubRel, Publish, QoS};
 use tokio::sync::{mpsc, oneshot};
-use tokio_util::codec::Framed;
 
-use crate::{CLIENT_NAME, CLOSED, Connected, SocketTask};
+use crate::mqtt_socket::{MqttSocket, Publication, Reply};
+use crate::{CLOSED, Connected, SocketTask};
 
-const KEEP_ALIVE_SECONDS: u16 = 60;
-const PING_INTERVAL: Duration = Duration::from_secs(20);
-const MAX_PACKET_BYTES: usize = 1 << 20;
+/// The lowest reason code that is a failure.
+const FIRST_FAILURE: u8 = 0x80;
 
-type Packets = Framed<Box<dyn Stream>, Codec>;
-/// A message, and where to report its acknowledgement.
-type Request = (Publish, oneshot::Sender<()>);
+/// A message, and where to report the reason code of its acknowledgement.
+type Request = (Vec<u8>, oneshot::Sender<u8>);
 
 struct Mqtt {
+    target: BrokerTarget,
     requests: mpsc::Sender<Request>,
-    topic: String,
-    qos: QoS,
+    publication: Publication,
     _socket: SocketTask,
 }
 
 pub async fn connect(target: &BrokerTarget) -> Connected {
-    let settings = &target.settings;
-    let codec = Codec {
-        max_incoming_size: MAX_PACKET_BYTES,
-        max_outgoing_size: MAX_PACKET_BYTES,
-    };
-    let mut packets = Framed::new(target.open().await?, codec);
-    // A broker disconnects the earlier of two clients with the same ID.
-    let mut connect = Connect::new(format!("{CLIENT_NAME}{:016x}", random::u64()));
-    connect.keep_alive = KEEP_ALIVE_SECONDS;
-    if let Some(username) = settings.get("username") {
-        connect.set_login(username, settings.value("password"));
-    }
-    packets.send(Packet::Connect(connect)).await?;
-    check_accepted(&packets.next().await.ok_or(CLOSED)??)?;
+    let socket = MqttSocket::open(target).await?;
     let (requests, receiver) = mpsc::channel(16);
     Ok(Box::new(Mqtt {
+        target: target.clone(),
         requests,
-        topic: settings.value("topic").to_owned(),
-        qos: rumqttc::qos(settings.value("qos").parse()?)?,
+        publication: socket.publication.clone(),
         _socket: SocketTask::spawn(async move {
-            if let Err(error) = exchange(packets, receiver).await {
+            if let Err(error) = exchange(socket, receiver).await {
                 tracing::info!(%error, "an MQTT connection ended");
             }
         }),
     }))
 }
 
-fn check_accepted(response: &Packet) -> Result<(), BrokerError> {
-    let Packet::ConnAck(response) = response else {
-        return Err("the server is not an MQTT broker".into());
-    };
-    let why = match response.code {
-        ConnectReturnCode::Success => return Ok(()),
-        ConnectReturnCode::RefusedProtocolVersion => "it does not support MQTT 3.1.1",
-        ConnectReturnCode::BadClientId => "the client ID is not allowed",
-        ConnectReturnCode::ServiceUnavailable => "it is unavailable",
-        ConnectReturnCode::BadUserNamePassword | ConnectReturnCode::NotAuthorized => {
-            "not authorized; check the user name and password"
-        }
-    };
-    Err(format!("the broker rejected the connection: {why}").into())
-}
-
 /// Sends messages and matches acknowledgements to them. Returning fails all that are pending.
 async fn exchange(
-    mut packets: Packets,
+    mut socket: MqttSocket,
     mut requests: mpsc::Receiver<Request>,
 ) -> Result<(), BrokerError> {
-    let mut pending = BTreeMap::<u16, oneshot::Sender<()>>::new();
+    let mut pending = BTreeMap::<u16, oneshot::Sender<u8>>::new();
     let mut ids = (1..=u16::MAX).cycle();
     loop {
-        let request = requests.recv();
-        let outgoing = match clock::timeout(PING_INTERVAL, race(packets.next(), request)).await {
-            Err(_) => Packet::PingReq,
-            Ok(Either::Right(None)) => return Ok(()),
-            Ok(Either::Right(Some((mut publish, done)))) => {
-                publish.pkid = ids.find(|id| !pending.contains_key(id)).ok_or(CLOSED)?;
-                pending.insert(publish.pkid, done);
-                Packet::Publish(publish)
-            }
-            Ok(Either::Left(packet)) => match packet.ok_or(CLOSED)?? {
-                Packet::PubRec(received) => Packet::PubRel(PubRel::new(received.pkid)),
-                Packet::PubAck(PubAck { pkid }) | Packet::PubComp(PubComp { pkid }) => {
-                    // The publisher may have timed out.
-                    _ = pending.remove(&pkid).map(|done| done.send(()));
-                    continue;
-                }
-                _ => continue,
-            },
+        let request = if pending.len() < socket.max_pending {
+            Either::Left(requests.recv())
+        } else {
+            Either::Right(future::pending())
         };
-        packets.send(outgoing).await?;
+        match clock::timeout(socket.ping_interval, race(socket.reply(), request)).await {
+            Err(_) => socket.ping().await?,
+            Ok(Either::Right(None)) => return Ok(()),
+            Ok(Either::Right(Some((body, done)))) => {
+                let id = ids.find(|id| !pending.contains_key(id)).ok_or(CLOSED)?;
+                pending.insert(id, done);
+                socket.publish(id, body).await?;
+            }
+            Ok(Either::Left(reply)) => match reply? {
+                Reply::Received { id, reason } if reason < FIRST_FAILURE => {
+                    socket.release(id).await?;
+                }
+                Reply::Received { id, reason } | Reply::Completed { id, reason } => {
+                    // The publisher may have timed out.
+                    _ = pending.remove(&id).map(|done| done.send(reason));
+                }
+                Reply::Other => {}
+            },
+        }
     }
+}
+
+/// What the reason code of an acknowledgement says about a message of this size.
+fn delivery(reason: u8, bytes: usize) -> Result<Delivery, BrokerError> {
+    let advice = match reason {
+        ..FIRST_FAILURE => return Ok(Delivery::Accepted),
+        // Not defined for acknowledgements, but Mosquitto uses it for `message_size_limit`.
+        0x95 => return Ok(Delivery::TooLarge),
+        0x87 => "the user is not authorized to publish to this topic".to_owned(),
+        0x90 => "the topic is invalid".to_owned(),
+        0x97 => "its quota is exceeded".to_owned(),
+        // Older versions of Mosquitto use a code that has temporary causes in other brokers.
+        _ => format!("if this repeats, check that it allows messages of {bytes} bytes"),
+    };
+    Err(format!("the broker rejected the event with reason {reason:#04x}; {advice}").into())
 }
 
 #[async_trait]
 impl BrokerConnection for Mqtt {
     async fn publish(&self, message: &EventMessage) -> Result<Delivery, BrokerError> {
+        let body = message.body();
+        if !self.publication.allows(&body) {
+            // The limit may have been raised, so only a new connection is evidence.
+            let current = MqttSocket::open(&self.target).await?.publication;
+            if current.allows(&body) {
+                return Err("the broker's size limit has changed".into());
+            }
+            return Ok(Delivery::TooLarge);
+        }
         let (done, acknowledged) = oneshot::channel();
-        let publish = Publish::new(&self.topic, self.qos, message.body());
-        let bytes = publish.size();
-        self.requests
-            .send((publish, done))
-            .await
-            .map_err(|_| CLOSED)?;
-        // MQTT 3.1.1 cannot reject a message, so a size limit looks like any other disconnect.
-        acknowledged.await.map_err(|_| {
-            format!("{CLOSED}; if this repeats, check that it allows packets of {bytes} bytes")
+        let bytes = body.len();
+        self.requests.send((body, done)).await.map_err(|_| CLOSED)?;
+        // A size limit that the broker has not announced looks like any other disconnect.
+        let reason = acknowledged.await.map_err(|_| {
+            format!("{CLOSED}; if this repeats, check that it allows messages of {bytes} bytes")
         })?;
-        Ok(Delivery::Accepted)
+        delivery(reason, bytes)
     }
 }

@@ -10,6 +10,7 @@ mod dead_connections;
 mod event_fields;
 mod kafka_quota;
 mod manual;
+mod mqtt;
 mod proxy_variables;
 mod rules;
 mod takeover;
