@@ -10,6 +10,8 @@
 //!   none is free, it closes;
 //! * once the server is draining, the client is told to send no more requests, and running requests
 //!   are completed;
+//! * watches never take all streams of a connection, and calls that were canceled while the server
+//!   stalled do not close it;
 //! * a write that has started is completed and recorded, even if the client disconnects.
 //!
 //! Elsewhere: request handling (`http_port`), the limit on concurrent requests (`admission`).
@@ -34,8 +36,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use minikv_base::env::memory;
 use minikv_base::env::task::race;
 use minikv_config::Limits;
+use minikv_http::grpc;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::body::{ClientBody, GuardedBody};
@@ -48,8 +52,17 @@ use super::timeouts::Activity;
 
 /// The first bytes that a client sends.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Maximum concurrent requests per connection. Clients queue any more.
-const MAX_STREAMS: u32 = 128;
+/// Maximum concurrent requests per connection. Clients queue any more. h2 closes a connection that has
+/// more unread small messages than one per 512 bytes of its window, so this is the most that the
+/// smallest window allows.
+const MAX_STREAMS: u32 = 256;
+/// The remaining streams are kept for calls that end.
+const MAX_WATCHES: usize = 192;
+/// h2 reads all available input before it hands over a request, and closes the connection if too
+/// many are canceled by then. After a stall, any number may be waiting, so input comes in batches.
+const READ_BATCH: usize = 16 << 10;
+/// More canceled requests than fit in a batch and h2's buffer, at 23 bytes or more each.
+const MAX_CANCELED: usize = 4096;
 const MAX_HEAD_BYTES: u32 = 16 << 10;
 /// Bytes of a response passed to hyper at a time.
 const PIECE: usize = 64 << 10;
@@ -77,17 +90,27 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     let (activity, answers) = (Activity::new(), Arc::new(PendingResponses::default()));
     let min_rate = limits.slowest_upload_bytes_per_second;
     let (noted, sent) = (activity.clone(), answers.clone());
+    let watches = Arc::new(Semaphore::new(MAX_WATCHES));
     let service = service_fn(move |request: Request<Incoming>| {
+        let is_watch = grpc::is_watch(request.uri().path());
+        let watch_slot = is_watch
+            .then(|| watches.clone().try_acquire_owned().ok())
+            .flatten();
+        let is_rejected = is_watch && watch_slot.is_none();
         let in_request = noted.begin_request();
         let (activity, answers, handler) = (noted.clone(), sent.clone(), handler.clone());
         let work = async move {
+            if is_rejected {
+                return grpc::too_many_watches(MAX_WATCHES);
+            }
             let request = request.map(|body| ClientBody::new(body, min_rate, activity));
             handler.answer(request, peer).await
         };
         async move {
             let mut response = RunToCompletion::new(work).await;
             correct_date(response.headers_mut());
-            let in_pieces = |body| GuardedBody::new(InPieces::new(body, answers), in_request);
+            let in_pieces =
+                |body| GuardedBody::new(InPieces::new(body, answers, watch_slot), in_request);
             Ok::<_, Infallible>(response.map(in_pieces))
         }
     });
@@ -96,10 +119,13 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     let idle = Duration::from_secs(limits.idle_timeout_seconds);
     // The socket has its own `Activity`, because traffic on an HTTP/2 connection does not imply
     // that a request is in progress.
-    let socket = Socket::new(stream, Activity::new(), stalled).after(unread);
+    let socket = Socket::new(stream, Activity::new(), stalled)
+        .after(unread)
+        .in_batches_of(READ_BATCH);
     let mut http = http2::Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
+        .max_pending_accept_reset_streams(MAX_CANCELED)
         .max_header_list_size(MAX_HEAD_BYTES)
         .initial_connection_window_size(memory::scaled(WINDOW).max(2 * PIECE) as u32)
         .max_send_buf_size(PIECE)
@@ -172,10 +198,15 @@ struct InPieces<B> {
     left: Bytes,
     number: u64,
     answers: Arc<PendingResponses>,
+    _watch_slot: Option<OwnedSemaphorePermit>,
 }
 
 impl<B> InPieces<B> {
-    fn new(inner: B, answers: Arc<PendingResponses>) -> InPieces<B> {
+    fn new(
+        inner: B,
+        answers: Arc<PendingResponses>,
+        watch_slot: Option<OwnedSemaphorePermit>,
+    ) -> InPieces<B> {
         let number = answers.next.fetch_add(1, Ordering::Relaxed);
         let left = Bytes::new();
         let body = InPieces {
@@ -183,6 +214,7 @@ impl<B> InPieces<B> {
             left,
             number,
             answers,
+            _watch_slot: watch_slot,
         };
         body.waits_for_client(true);
         body

@@ -24,6 +24,10 @@ pub struct Socket<S> {
     inner: S,
     /// Bytes that were already read from `inner`.
     unread: Bytes,
+    /// Reading yields after this many bytes.
+    batch: usize,
+    /// The bytes that were read since reading last had to wait.
+    in_batch: usize,
     activity: Arc<Activity>,
     write_timeout: Duration,
     stalled: Option<Pin<Box<Sleep>>>,
@@ -36,6 +40,8 @@ impl<S> Socket<S> {
         Socket {
             inner,
             unread: Bytes::new(),
+            batch: usize::MAX,
+            in_batch: 0,
             activity,
             write_timeout,
             stalled: None,
@@ -46,6 +52,11 @@ impl<S> Socket<S> {
     /// Prepends these bytes to the incoming data.
     pub fn after(self, unread: Bytes) -> Socket<S> {
         Socket { unread, ..self }
+    }
+
+    /// Makes a reader that reads until it has to wait handle its input after about this many bytes.
+    pub fn in_batches_of(self, batch: usize) -> Socket<S> {
+        Socket { batch, ..self }
     }
 
     pub fn into_inner(self) -> S {
@@ -85,9 +96,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
             buf.put_slice(&self.unread.split_to(length));
             return Poll::Ready(Ok(()));
         }
+        let in_batch = std::mem::take(&mut self.in_batch);
+        if in_batch >= self.batch {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let before = buf.filled().len();
         let read = Pin::new(&mut self.inner).poll_read(cx, buf);
         if buf.filled().len() > before {
+            self.in_batch = in_batch + buf.filled().len() - before;
             self.activity.bytes_received();
         }
         read

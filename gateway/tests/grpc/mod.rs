@@ -4,6 +4,7 @@ use crate::process;
 use crate::process::signed;
 
 mod access;
+mod channels;
 pub mod client;
 mod keys;
 mod unauthenticated;
@@ -31,8 +32,12 @@ fn basic(key: &Key) -> String {
 
 impl World {
     async fn start(args: &[&str]) -> World {
+        World::start_with(args, &[]).await
+    }
+
+    async fn start_with(args: &[&str], variables: &[(&str, &str)]) -> World {
         let home = tempfile::tempdir().unwrap();
-        let server = Server::start(home.path(), args);
+        let server = Server::start_with(home.path(), args, variables).unwrap();
         let root = Key::of_root(home.path());
         let client = Client::connect(&server).await.with(&basic(&root));
         World {

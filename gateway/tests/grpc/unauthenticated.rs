@@ -1,5 +1,7 @@
 //! Features that need no key: health checks, the .proto files and protocol negotiation.
 
+use std::time::Duration;
+
 use futures::{StreamExt, stream};
 use minikv_proto::kv::PutResponse;
 use tokio::net::TcpStream;
@@ -62,6 +64,11 @@ async fn health_and_the_proto_file_are_public() {
     let mut changes = health.watch(of("")).await.unwrap().into_inner();
     let first = changes.message().await.unwrap().unwrap();
     assert_eq!(first.status(), ServingStatus::Serving);
+    let mut other = health.watch(of("other")).await.unwrap().into_inner();
+    let first = other.message().await.unwrap().unwrap();
+    assert_eq!(first.status(), ServingStatus::ServiceUnknown);
+    let ended = tokio::time::timeout(Duration::from_millis(200), other.message());
+    assert!(ended.await.is_err());
     let World { server, home, .. } = world;
     let stopped = tokio::task::spawn_blocking(|| server.stop());
     let last = changes.message().await.unwrap().unwrap();

@@ -1,6 +1,7 @@
 //! `grpc.health.v1.Health`: reports whether this server is ready, like `/readyz`.
 //!
-//! Always true: it requires no authentication, and reports only serving or not serving.
+//! Always true: it requires no authentication, and reports only a status. As the protocol requires,
+//! `Check` fails for an unknown service, and `Watch` stays open.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,26 +37,22 @@ impl Readiness {
     }
 }
 
-fn now(probes: &Probes) -> HealthCheckResponse {
-    let status = match is_ready(&probes.checks()) {
-        true => ServingStatus::Serving,
-        false => ServingStatus::NotServing,
+fn now(probes: &Probes, is_known: bool) -> HealthCheckResponse {
+    let status = if !is_known {
+        ServingStatus::ServiceUnknown
+    } else if is_ready(&probes.checks()) {
+        ServingStatus::Serving
+    } else {
+        ServingStatus::NotServing
     };
     HealthCheckResponse {
         status: status.into(),
     }
 }
 
-fn known(asked: &Request<HealthCheckRequest>) -> Result<(), Status> {
-    let name = &asked.get_ref().service;
-    match NAMES.contains(&name.as_str()) {
-        true => Ok(()),
-        false => Err(Status::not_found(format!("unknown service {name}"))),
-    }
-}
-
 struct Watcher {
     probes: Probes,
+    is_known: bool,
     last: Option<HealthCheckResponse>,
     _place: OwnedSemaphorePermit,
 }
@@ -63,13 +60,13 @@ struct Watcher {
 impl Watcher {
     /// Returns `None` once the server is shutting down and the client has been notified.
     async fn next(&mut self) -> Option<HealthCheckResponse> {
-        while self.last == Some(now(&self.probes)) {
+        while self.last == Some(now(&self.probes, self.is_known)) {
             if self.probes.is_stopping() {
                 return None;
             }
             clock::sleep(LOOK_INTERVAL).await;
         }
-        self.last = Some(now(&self.probes));
+        self.last = Some(now(&self.probes, self.is_known));
         self.last
     }
 }
@@ -80,8 +77,11 @@ impl Health for Readiness {
         &self,
         asked: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
-        known(&asked)?;
-        Ok(Response::new(now(&self.probes)))
+        let name = asked.get_ref().service.as_str();
+        if !NAMES.contains(&name) {
+            return Err(Status::not_found(format!("unknown service {name}")));
+        }
+        Ok(Response::new(now(&self.probes, true)))
     }
 
     type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
@@ -90,11 +90,11 @@ impl Health for Readiness {
         &self,
         asked: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        known(&asked)?;
         let slot = self.slots.clone().try_acquire_owned();
         let too_many = |_| Status::resource_exhausted("too many watchers; call Check instead");
         let watcher = Watcher {
             probes: self.probes.clone(),
+            is_known: NAMES.contains(&asked.get_ref().service.as_str()),
             last: None,
             _place: slot.map_err(too_many)?,
         };

@@ -147,6 +147,18 @@ pub fn is_call(headers: &HeaderMap) -> bool {
     rest.is_some_and(|rest| matches!(rest, [] | [b'+' | b';', ..]))
 }
 
+/// Whether a call stays open until its client cancels it.
+pub fn is_watch(path: &str) -> bool {
+    path.ends_with("/Watch") || path.ends_with("/WatchValues")
+}
+
+pub fn too_many_watches(limit: usize) -> Response<Body> {
+    let what = format!(
+        "this connection already has {limit} watches; watch a common prefix, or open another connection"
+    );
+    Status::resource_exhausted(what).into_http()
+}
+
 fn no_such_call(path: &str) -> Response<Body> {
     let what = format!("unknown method {path}");
     Status::unimplemented(what).into_http()
