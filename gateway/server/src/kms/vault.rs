@@ -1,7 +1,8 @@
 //! A client for the transit engine of Vault or OpenBao, with its login.
 //!
 //! Always true:
-//! * every request ends within `TIMEOUT`, and no redirect is followed;
+//! * every request ends within `TIMEOUT`;
+//! * a standby's redirect is followed only to a known host (`active_node`);
 //! * errors contain no token, credential or key.
 //!
 //! Elsewhere: whether a restart could log in (`restart`).
@@ -16,7 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, Request, StatusCode};
+use http::header::LOCATION;
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use minikv_base::env::clock::{self, Instant};
 use minikv_config::kms::{
@@ -46,13 +48,21 @@ const MAX_MESSAGE_CHARS: usize = 300;
 #[derive(Debug, thiserror::Error)]
 pub enum VaultError {
     #[error("cannot reach Vault: {0}")]
-    Unreachable(SendError),
+    Unreachable(#[from] SendError),
     #[error("Vault responded to {path} with {status}: {message}")]
     Rejected {
         path: String,
         status: StatusCode,
         message: String,
     },
+    #[error(
+        "Vault is a standby, and redirects to {0}, which is not known to be part of it; set {VAULT_ADDR_NAMES} to an address of the active node, or set {VAULT_CACERT} and use https for all nodes"
+    )]
+    UnknownActiveNode(String),
+    #[error(
+        "Vault is a standby, and its redirect did not lead to the active node; check the api_addr of its nodes"
+    )]
+    NoActiveNode,
     #[error("Vault's response has no valid {0}; check {VAULT_ADDR_NAMES}")]
     Response(&'static str),
     #[error("cannot read the Vault credential in {0}: {1}")]
@@ -84,6 +94,8 @@ impl VaultError {
     fn transient(&self) -> Option<Transient> {
         match self {
             VaultError::Unreachable(SendError::Broken(_)) => Some(Transient::Interrupted),
+            // An election, or a load balancer that chose another standby.
+            VaultError::NoActiveNode => Some(Transient::Interrupted),
             // A standby that has not seen the token yet.
             _ if self.has_status(StatusCode::PRECONDITION_FAILED) => Some(Transient::Interrupted),
             VaultError::Rejected { status, .. } => Transient::of_response(*status, "", None),
@@ -300,18 +312,20 @@ impl Vault {
         let attempts = async {
             let mut backoff = RetryPolicy::INTERACTIVE.backoff();
             loop {
-                let error = match self.exchange(&client, path, body, token).await {
-                    Ok((StatusCode::NO_CONTENT, _)) => return Ok(Value::Null),
-                    Ok((status, bytes)) if status.is_success() => {
-                        return serde_json::from_slice(&bytes)
+                let error = match self.ask_active_node(&client, path, body, token).await {
+                    Ok(response) if response.status() == StatusCode::NO_CONTENT => {
+                        return Ok(Value::Null);
+                    }
+                    Ok(response) if response.status().is_success() => {
+                        return serde_json::from_slice(response.body())
                             .map_err(|_| VaultError::Response("JSON"));
                     }
-                    Ok((status, bytes)) => VaultError::Rejected {
+                    Ok(response) => VaultError::Rejected {
                         path: path.to_owned(),
-                        status,
-                        message: error_message(&bytes, body),
+                        status: response.status(),
+                        message: error_message(response.body(), body),
                     },
-                    Err(error) => VaultError::Unreachable(error),
+                    Err(error) => error,
                 };
                 match error.transient() {
                     Some(cause) if backoff.retry(cause).await => {}
@@ -323,13 +337,40 @@ impl Vault {
         result.map_err(|_| VaultError::Unreachable(SendError::Stalled(TIMEOUT)))?
     }
 
+    /// The redirect is not remembered, because the active node changes and requests are rare.
+    async fn ask_active_node(
+        &self,
+        client: &OutboundClient,
+        path: &str,
+        body: Option<&Value>,
+        token: Option<&SecretString>,
+    ) -> Result<Response<Bytes>, VaultError> {
+        let response = self.exchange(client, path, body, token).await?;
+        if response.status() != StatusCode::TEMPORARY_REDIRECT {
+            return Ok(response);
+        }
+        let location = response
+            .headers()
+            .get(LOCATION)
+            .and_then(|value| value.to_str().ok());
+        let has_own_ca = self.settings.ca_cert.is_some();
+        let active = active_node(client.url(), has_own_ca, location.unwrap_or_default(), path)?;
+        let response = self
+            .exchange(&client.redirected(active), path, body, token)
+            .await?;
+        if response.status() == StatusCode::TEMPORARY_REDIRECT {
+            return Err(VaultError::NoActiveNode);
+        }
+        Ok(response)
+    }
+
     async fn exchange(
         &self,
         client: &OutboundClient,
         path: &str,
         body: Option<&Value>,
         token: Option<&SecretString>,
-    ) -> Result<(StatusCode, Bytes), SendError> {
+    ) -> Result<Response<Bytes>, SendError> {
         let prefix = client.url().path().trim_end_matches('/');
         let mut request = Request::builder()
             .method(body.map_or(Method::GET, |_| Method::POST))
@@ -348,8 +389,31 @@ impl Vault {
         let (head, body) = client.send(request).await?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
         let body = body.map_err(|cause| SendError::Broken(cause.to_string()))?;
-        Ok((head.status, body.to_bytes()))
+        Ok(Response::from_parts(head, body.to_bytes()))
     }
+}
+
+/// Where a standby's redirect of `path` leads. Requests carry credentials and keys, so that must be the
+/// configured host with no less protection, or a host that Vault's own CA certifies.
+fn active_node(
+    configured: &TargetUrl,
+    has_own_ca: bool,
+    location: &str,
+    path: &str,
+) -> Result<TargetUrl, VaultError> {
+    let base = location.strip_suffix(&format!("/v1/{path}"));
+    let active = base.and_then(|base| TargetUrl::parse(base).ok());
+    let active = active.ok_or(VaultError::NoActiveNode)?;
+    let is_same_host = active.host().eq_ignore_ascii_case(configured.host());
+    let is_known = if active.is_https() {
+        is_same_host || has_own_ca
+    } else {
+        is_same_host && !configured.is_https()
+    };
+    if !is_known {
+        return Err(VaultError::UnknownActiveNode(active.to_string()));
+    }
+    Ok(active)
 }
 
 fn new_client(

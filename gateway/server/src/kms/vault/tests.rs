@@ -137,6 +137,61 @@ async fn replaced_token_is_checked_and_used_only_if_it_works() {
     }
 }
 
+/// A Vault whose address is a standby that redirects every request to `active`.
+async fn behind_standby(login: &[(&str, &str)], active: String) -> Vault {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut environment = Environment::of(login);
+    environment.set(
+        "MINIKV_VAULT_ADDR",
+        &format!("http://{}", listener.local_addr().unwrap()),
+    );
+    drop(task::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            while stream.read_line(&mut head).await.unwrap() > 2 {}
+            let path = head.split(' ').nth(1).unwrap();
+            let response = format!(
+                "HTTP/1.1 307 -\r\nconnection: close\r\ncontent-length: 0\r\nlocation: {active}{path}\r\n\r\n"
+            );
+            stream.write_all(response.as_bytes()).await.unwrap();
+            stream.read_to_end(&mut Vec::new()).await.unwrap();
+        }
+    }));
+    let settings = kms_settings(None, &environment, None).unwrap().vault;
+    Vault::new(settings.unwrap()).unwrap()
+}
+
+#[tokio::test]
+async fn standby_is_followed_but_an_unknown_host_gets_no_credentials() {
+    for login in [APPROLE, &[("MINIKV_VAULT_TOKEN", "token")]] {
+        let (active, requests) = scripted(login, ("/unused", 500, "")).await;
+        let port = active.client.lock().url().port();
+        let vault = behind_standby(login, format!("http://localhost:{port}")).await;
+        let error = vault.call("start", None).await.unwrap_err();
+        assert!(matches!(error, VaultError::UnknownActiveNode(_)), "{error}");
+        assert_eq!(*requests.lock(), "");
+        let vault = behind_standby(login, format!("http://127.0.0.1:{port}")).await;
+        vault.call("start", None).await.unwrap();
+        assert!(requests.lock().contains("x-vault-token"));
+    }
+}
+
+/// This test makes no connections.
+#[test]
+fn redirect_never_drops_tls_and_needs_vaults_own_ca_for_another_host() {
+    let configured = TargetUrl::parse("https://vault.invalid:8200").unwrap();
+    for (location, has_own_ca, is_followed) in [
+        ("https://vault.invalid:8300/v1/a", false, true),
+        ("https://other.invalid/v1/a", true, true),
+        ("https://other.invalid/v1/a", false, false),
+        ("http://vault.invalid:8200/v1/a", true, false),
+        ("https://vault.invalid:8200/sign-in", true, false),
+    ] {
+        let active = active_node(&configured, has_own_ca, location, "a");
+        assert_eq!(active.is_ok(), is_followed, "{location} {has_own_ca}");
+    }
+}
+
 #[test]
 fn error_message_omits_the_secrets_of_the_request() {
     let response = br#"{"errors":["1 error:\n\t* invalid secret_id canary\n"]}"#;
