@@ -18,10 +18,11 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -60,9 +61,9 @@ const MAX_STREAMS: u32 = 256;
 const MAX_WATCHES: usize = 192;
 /// h2 reads all available input before it hands over a request, and closes the connection if too
 /// many are canceled by then. After a stall, any number may be waiting, so input comes in batches.
-const READ_BATCH: usize = 16 << 10;
-/// More canceled requests than fit in a batch and h2's buffer, at 23 bytes or more each.
-const MAX_CANCELED: usize = 4096;
+const READ_BATCH: usize = 4 << 10;
+/// More canceled calls than fit in a batch and h2's buffer, at about 50 bytes or more each.
+const MAX_CANCELED: usize = 1024;
 const MAX_HEAD_BYTES: u32 = 16 << 10;
 /// Bytes of a response passed to hyper at a time.
 const PIECE: usize = 64 << 10;
@@ -117,11 +118,12 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     let stalled = Duration::from_secs(limits.stalled_download_seconds);
     let head = Duration::from_secs(limits.header_timeout_seconds);
     let idle = Duration::from_secs(limits.idle_timeout_seconds);
+    let allowance = Arc::new(AtomicUsize::new(READ_BATCH));
     // The socket has its own `Activity`, because traffic on an HTTP/2 connection does not imply
     // that a request is in progress.
     let socket = Socket::new(stream, Activity::new(), stalled)
         .after(unread)
-        .in_batches_of(READ_BATCH);
+        .limited_by(allowance.clone());
     let mut http = http2::Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
@@ -141,7 +143,11 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     loop {
         let is_stop = {
             let (stopped, check) = (stop.reached(next_phase), check.tick());
-            match race(connection.as_mut(), race(stopped, check)).await {
+            let serving = poll_fn(|cx| {
+                allowance.store(READ_BATCH, Ordering::Relaxed);
+                connection.as_mut().poll(cx)
+            });
+            match race(serving, race(stopped, check)).await {
                 Either::Left(ended) => {
                     if let Err(cause) = ended {
                         tracing::debug!(%peer, %cause, "the connection failed");

@@ -8,6 +8,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -24,10 +25,8 @@ pub struct Socket<S> {
     inner: S,
     /// Bytes that were already read from `inner`.
     unread: Bytes,
-    /// Reading yields after this many bytes.
-    batch: usize,
-    /// The bytes that were read since reading last had to wait.
-    in_batch: usize,
+    /// The bytes that may still be read in this poll of the connection's task.
+    allowance: Option<Arc<AtomicUsize>>,
     activity: Arc<Activity>,
     write_timeout: Duration,
     stalled: Option<Pin<Box<Sleep>>>,
@@ -40,8 +39,7 @@ impl<S> Socket<S> {
         Socket {
             inner,
             unread: Bytes::new(),
-            batch: usize::MAX,
-            in_batch: 0,
+            allowance: None,
             activity,
             write_timeout,
             stalled: None,
@@ -54,9 +52,10 @@ impl<S> Socket<S> {
         Socket { unread, ..self }
     }
 
-    /// Makes a reader that reads until it has to wait handle its input after about this many bytes.
-    pub fn in_batches_of(self, batch: usize) -> Socket<S> {
-        Socket { batch, ..self }
+    /// Reads count against `allowance`, and yield while it is 0. The owner renews it for each poll.
+    pub fn limited_by(self, allowance: Arc<AtomicUsize>) -> Socket<S> {
+        let allowance = Some(allowance);
+        Socket { allowance, ..self }
     }
 
     pub fn into_inner(self) -> S {
@@ -96,15 +95,22 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
             buf.put_slice(&self.unread.split_to(length));
             return Poll::Ready(Ok(()));
         }
-        let in_batch = std::mem::take(&mut self.in_batch);
-        if in_batch >= self.batch {
+        if let Some(allowance) = &self.allowance
+            && allowance.load(Ordering::Relaxed) == 0
+        {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         let before = buf.filled().len();
         let read = Pin::new(&mut self.inner).poll_read(cx, buf);
         if buf.filled().len() > before {
-            self.in_batch = in_batch + buf.filled().len() - before;
+            if let Some(allowance) = &self.allowance {
+                let rest = allowance.load(Ordering::Relaxed);
+                allowance.store(
+                    rest.saturating_sub(buf.filled().len() - before),
+                    Ordering::Relaxed,
+                );
+            }
             self.activity.bytes_received();
         }
         read

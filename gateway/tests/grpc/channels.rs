@@ -1,5 +1,7 @@
 //! Calls that share one connection do not block or end each other.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -13,9 +15,9 @@ use super::keys::put;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// With the smallest window for requests.
+/// With the full window for requests, whatever the machine.
 async fn start() -> World {
-    let world = World::start_with(&[], &[("MINIKV_LIMITS_MEMORY_MIB", "256")]).await;
+    let world = World::start_with(&[], &[("MINIKV_LIMITS_MEMORY_MIB", "2048")]).await;
     write(&world, "kv/first").await.unwrap();
     world
 }
@@ -66,8 +68,7 @@ async fn deadlines_that_expire_during_a_stall_do_not_end_a_watch() {
     let world = start().await;
     let mut stream = watch(&world, "Watch").await.unwrap();
     world.server.signal("STOP");
-    // In total, more than h2 is allowed to hold.
-    for _ in 0..50 {
+    for _ in 0..3 {
         let expiring = || timeout(Duration::from_millis(50), write(&world, "kv/a"));
         join_all(std::iter::repeat_with(expiring).take(100)).await;
     }
@@ -78,4 +79,43 @@ async fn deadlines_that_expire_during_a_stall_do_not_end_a_watch() {
         })
         .await;
     while stream.message().await.unwrap().unwrap().events.is_empty() {}
+}
+
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let head = [0, 0, payload.len() as u8, kind, flags];
+    [&head[..], &stream.to_be_bytes(), payload].concat()
+}
+
+/// A library would hold most of these calls back, so the test writes their frames.
+#[tokio::test]
+async fn any_number_of_calls_may_be_canceled_during_a_stall() {
+    let [headers, reset, settings, ping] = [1, 3, 4, 6];
+    let world = start().await;
+    let mut socket = TcpStream::connect(&world.server.http).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    socket
+        .write_all(&[preface, frame(settings, 0, 0, &[])].concat())
+        .unwrap();
+    socket.read_exact(&mut [0]).unwrap();
+    // POST http:/, canceled.
+    let call = |id| {
+        [
+            frame(headers, 5, id, &[0x83, 0x86, 0x84]),
+            frame(reset, 0, id, &[0, 0, 0, 8]),
+        ]
+        .concat()
+    };
+    let mut input: Vec<u8> = (1..4_000).step_by(2).flat_map(call).collect();
+    input.extend(frame(ping, 0, 0, b"is alive"));
+    world.server.signal("STOP");
+    socket.write_all(&input).unwrap();
+    world.server.signal("CONT");
+    let mut output = Vec::new();
+    while !output.ends_with(b"is alive") {
+        let mut byte = [0];
+        let read = socket.read_exact(&mut byte);
+        assert!(read.is_ok(), "{}", output.escape_ascii());
+        output.extend(byte);
+    }
 }

@@ -90,13 +90,9 @@ fn delete_of_a_key_that_the_site_lacks_is_no_failure() {
     wait_for(&pair, "the later version arrives", |_| {
         pair.there.versions("gone").len() == 1
     });
-    assert_eq!(
-        relay
-            .heads()
-            .concat()
-            .matches("DELETE /photos/gone ")
-            .count(),
-        1
-    );
+    // The walk over existing objects may send it too. A failure would be attempted four times.
+    let heads = relay.heads().concat();
+    let deletes = heads.matches("DELETE /photos/gone ").count();
+    assert!((1..=2).contains(&deletes), "{deletes}");
     assert_eq!(pair.status()["failed"], 0);
 }
