@@ -1,7 +1,9 @@
 //! Tests a real server's console with the requests that a browser sends. `compat-tests/interfaces/console/run.sh`
 //! walks through its pages.
 
+mod administration;
 mod bucket_deletion;
+mod sessions;
 mod usable_buckets;
 
 use std::path::Path;
@@ -58,30 +60,31 @@ struct Page {
 
 impl Page {
     fn sign_in(server: &Server, key: &Key) -> Page {
-        let origin = format!("http://{}", server.http);
         let body = json!({ "access_key": key.access_key, "secret_key": key.secret_key });
-        let path = "/console/v1/session";
-        let answer = ask(
-            &server.http,
-            "POST",
-            path,
-            &[("origin", &origin)],
-            &body.to_string(),
-        );
+        let (page, answer) = Page::start(&server.http, "/console/v1/session", &body);
+        let set = answer.header("set-cookie").unwrap();
+        assert!(set.split("; ").any(|one| one == "Max-Age=43200"), "{set}");
+        assert!(!answer.body.contains(&key.secret_key));
+        page
+    }
+
+    fn start(address: &str, path: &str, credentials: &Value) -> (Page, Answer) {
+        let (origin, body) = (format!("http://{address}"), credentials.to_string());
+        let answer = ask(address, "POST", path, &[("origin", &origin)], &body);
         assert_eq!(answer.status, 200, "{}", answer.body);
         let set = answer.header("set-cookie").unwrap();
-        for part in ["HttpOnly", "SameSite=Strict", "Path=/", "Max-Age=43200"] {
+        for part in ["HttpOnly", "SameSite=Strict", "Path=/"] {
             assert!(set.split("; ").any(|one| one == part), "{set}");
         }
-        assert!(!answer.body.contains(&key.secret_key));
         let place = answer.json();
-        Page {
-            server: server.http.clone(),
+        let page = Page {
+            server: address.to_owned(),
             cookie: set.split(';').next().unwrap().to_owned(),
             proof: place["proof"].as_str().unwrap().to_owned(),
             place,
             origin,
-        }
+        };
+        (page, answer)
     }
 
     fn ask(&self, method: &str, path: &str, body: &str) -> Answer {

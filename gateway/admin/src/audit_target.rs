@@ -23,6 +23,7 @@ use serde_json::Value;
 
 use super::access::{Administrator, MAX_BODY_BYTES};
 use super::paths::{BUCKET_ACCESS, DRIVES, GROUPS, KEYS, POLICIES, SESSIONS, TENANTS, USERS};
+use super::wire::dot_name;
 use super::{HttpState, refusal};
 
 /// The longest valid name. Longer ones are truncated, so that a request cannot inflate its record.
@@ -70,6 +71,9 @@ impl AuditTarget {
         let segments = uri.path().splitn(patterns.clone().count(), '/');
         let is_bucket_quota = uri.path().starts_with("/admin/v1/quotas/buckets/");
         for (pattern, segment) in patterns.zip(segments) {
+            let segment = dot_name(segment)
+                .filter(|_| pattern != "{*key}")
+                .unwrap_or(segment);
             let value = canonical::decode(segment, false).unwrap_or_default();
             match pattern {
                 "{bucket}" => target.bucket = cut(&value).to_owned(),

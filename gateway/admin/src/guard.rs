@@ -85,10 +85,9 @@ async fn check(
     }
     if !is_allowed {
         return Err(match action {
-            Some(action) if who.role == PrincipalRole::Member => denied(&format!(
-                "your policies do not allow {}; minikv policy ls shows which do",
-                action.name()
-            )),
+            Some(action) if who.role == PrincipalRole::Member => {
+                denied(&format!("your policies do not allow {}", action.name()))
+            }
             _ => denied("only the root key may do this"),
         });
     }

@@ -2,13 +2,14 @@
 //!
 //! Always true: an error never quotes an invalid body, because it could contain a secret.
 
-use axum::extract::{self, FromRequest, FromRequestParts, Request};
+use axum::extract::{self, FromRequest, FromRequestParts, RawPathParams, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use super::{answer, refusal};
 
@@ -23,6 +24,40 @@ pub struct Path<T>(pub T);
 
 fn invalid(words: &str) -> Response {
     refusal(StatusCode::BAD_REQUEST, "InvalidArgument", words)
+}
+
+/// Replaces the framework's preamble, which ends at the first colon.
+fn invalid_query(text: &str) -> Response {
+    let cause = text.split_once(": ").map_or(text, |(_, cause)| cause);
+    invalid(&format!("invalid parameter in the URL: {cause}"))
+}
+
+/// Browsers remove the segments `.` and `..` from a URL, so the console writes these names as `~.`
+/// and `~..`. No name begins with a tilde.
+pub(super) fn dot_name(segment: &str) -> Option<&str> {
+    segment
+        .strip_prefix('~')
+        .filter(|name| matches!(*name, "." | ".."))
+}
+
+/// The parameters of an admin route, if one of them is a `dot_name`.
+fn with_dot_names(parts: &Parts, parameters: &RawPathParams) -> Option<Value> {
+    let values = || parameters.iter().map(|(_, value)| value);
+    if !parts.uri.path().starts_with("/admin/") || values().all(|value| dot_name(value).is_none()) {
+        return None;
+    }
+    let names: Vec<_> = values()
+        .map(|value| dot_name(value).unwrap_or(value))
+        .collect();
+    Some(match *names {
+        [only] => only.into(),
+        _ => names.into(),
+    })
+}
+
+fn no_such_path(why: &str) -> Response {
+    let words = format!("no such path: {why}");
+    refusal(StatusCode::NOT_FOUND, "NotFound", &words)
 }
 
 impl<T: Serialize> IntoResponse for Json<T> {
@@ -53,7 +88,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Query<T>, Response> {
         match extract::Query::try_from_uri(&parts.uri) {
             Ok(extract::Query(query)) => Ok(Query(query)),
-            Err(error) => Err(invalid(&error.body_text())),
+            Err(error) => Err(invalid_query(&error.body_text())),
         }
     }
 }
@@ -62,12 +97,14 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Path<T>, Response> {
+        let raw = RawPathParams::from_request_parts(parts, state).await;
+        if let Some(names) = raw.ok().and_then(|raw| with_dot_names(parts, &raw)) {
+            let path = serde_json::from_value(names).map(Path);
+            return path.map_err(|error| no_such_path(&error.to_string()));
+        }
         match extract::Path::from_request_parts(parts, state).await {
             Ok(extract::Path(path)) => Ok(Path(path)),
-            Err(error) => {
-                let words = format!("no such path: {}", error.body_text());
-                Err(refusal(StatusCode::NOT_FOUND, "NotFound", &words))
-            }
+            Err(error) => Err(no_such_path(&error.body_text())),
         }
     }
 }

@@ -68,6 +68,8 @@ pub struct Access<'a> {
     /// The CA to trust, if it is not in the system trust store.
     pub ca: Option<&'a str>,
     pub region: &'a str,
+    /// Set unless the key may create any bucket. If it can write only through grants, their buckets.
+    pub granted_buckets: Option<&'a [String]>,
 }
 
 pub fn snippet(client: SnippetClient, to: &Access<'_>) -> String {
@@ -173,6 +175,12 @@ print([bucket[\"Name\"] for bucket in s3.list_buckets()[\"Buckets\"]])
     )
 }
 
+/// Not for every key, because it turns `rclone mkdir` into a command that silently does nothing.
+const NO_CHECK_BUCKET: &str = "\
+# Upload without trying to create the bucket. To create buckets with rclone, remove this setting.
+no_check_bucket = true
+";
+
 // With provider `Other`, rclone works around limits that minikv does not have.
 fn rclone(to: &Access<'_>) -> String {
     let region = to.region;
@@ -185,10 +193,11 @@ endpoint = {}
 access_key_id = {}
 secret_access_key = {}
 region = {region}
-{}",
+{}{}",
         to.endpoint,
         to.access,
         to.secret,
+        to.granted_buckets.map_or("", |_| NO_CHECK_BUCKET),
         with_ca(to, |ca| format!("override.ca_cert = {ca}\n")),
     )
 }
@@ -241,7 +250,15 @@ fn s5cmd(to: &Access<'_>) -> String {
 }
 
 fn restic(to: &Access<'_>) -> String {
-    let repository = format!("s3:{}/restic", to.endpoint);
+    let (bucket, note) = match to.granted_buckets {
+        Some(granted @ [first, ..]) if !granted.iter().any(|bucket| bucket == "restic") => (
+            format!("{first}/"),
+            "in a bucket that this key may write to",
+        ),
+        Some(_) => (String::new(), "needs access to the bucket restic"),
+        None => (String::new(), "makes the bucket, too"),
+    };
+    let repository = format!("s3:{}/{bucket}restic", to.endpoint);
     let mut pairs = vec![
         ("RESTIC_REPOSITORY", repository.as_str()),
         ("AWS_ACCESS_KEY_ID", to.access),
@@ -249,7 +266,7 @@ fn restic(to: &Access<'_>) -> String {
         ("AWS_DEFAULT_REGION", to.region),
     ];
     pairs.extend(to.ca.map(|ca| ("RESTIC_CACERT", ca)));
-    exports(&pairs) + "# then: restic init        (makes the bucket, too)\n"
+    format!("{}# then: restic init        ({note})\n", exports(&pairs))
 }
 
 fn duckdb(to: &Access<'_>) -> String {
@@ -520,6 +537,7 @@ mod tests {
                 secret: "SECRETKEY",
                 ca,
                 region: "us-east-1",
+                granted_buckets: None,
             };
             text.push_str(&format!("======== {client:?}\n{}", snippet(*client, &to)));
         }

@@ -6,14 +6,19 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use minikv_cluster::kv::{KvError, Refusal};
+use serde_json::{Value, json};
 
 use crate::outbound::TestError;
 use crate::outbound::site::SiteError;
-use crate::tenancy::identity::change::ChangeError;
+use crate::tenancy::identity::change::{ChangeError, ErrorKind};
 
 /// An error response in the standard format of the HTTP port.
 pub fn refusal(status: StatusCode, code: &str, message: &str) -> Response {
-    let body = serde_json::json!({ "error": { "code": code, "message": message } });
+    error_response(status, json!({ "code": code, "message": message }))
+}
+
+fn error_response(status: StatusCode, error: Value) -> Response {
+    let body = json!({ "error": error });
     (
         status,
         [(CONTENT_TYPE, "application/json")],
@@ -27,21 +32,43 @@ fn not_accepted(error: &dyn std::error::Error) -> Response {
     refusal(StatusCode::CONFLICT, "NotTaken", &error.to_string())
 }
 
+const NOT_FOUND: (StatusCode, &str) = (StatusCode::NOT_FOUND, "NotFound");
+const EXISTS: (StatusCode, &str) = (StatusCode::CONFLICT, "Exists");
+const IN_USE: (StatusCode, &str) = (StatusCode::CONFLICT, "InUse");
+const DENIED: (StatusCode, &str) = (StatusCode::FORBIDDEN, "AccessDenied");
+
 impl IntoResponse for ChangeError {
     fn into_response(self) -> Response {
+        let message = self.to_string();
         let (status, code) = match &self {
-            ChangeError::NotFound(_) => (StatusCode::NOT_FOUND, "NotFound"),
-            ChangeError::Exists(_) => (StatusCode::CONFLICT, "Exists"),
-            ChangeError::InUse(_) => (StatusCode::CONFLICT, "InUse"),
+            ChangeError::Advised { kind, cause, .. } => {
+                let (status, code) = match kind {
+                    ErrorKind::Missing => NOT_FOUND,
+                    ErrorKind::NameTaken | ErrorKind::GrantEdited => EXISTS,
+                    ErrorKind::OtherTenant => DENIED,
+                    ErrorKind::TenantNotEmpty
+                    | ErrorKind::TenantNotSuspended
+                    | ErrorKind::GroupNotEmpty
+                    | ErrorKind::PolicyAttached
+                    | ErrorKind::TargetInUse
+                    | ErrorKind::SiteInUse => IN_USE,
+                };
+                let error =
+                    json!({ "code": code, "message": message, "kind": kind, "cause": cause });
+                return error_response(status, error);
+            }
+            ChangeError::NotFound(_) => NOT_FOUND,
+            ChangeError::Exists(_) => EXISTS,
+            ChangeError::InUse(_) => IN_USE,
             ChangeError::Invalid(_) => (StatusCode::BAD_REQUEST, "InvalidArgument"),
-            ChangeError::Denied(_) => (StatusCode::FORBIDDEN, "AccessDenied"),
+            ChangeError::Denied(_) => DENIED,
             // The cluster version is too old, or a node runs an older build.
             ChangeError::Kv(KvError::Refused(Refusal::Unsupported(_))) => {
                 (StatusCode::CONFLICT, "Unsupported")
             }
             ChangeError::Kv(_) => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
         };
-        refusal(status, code, &self.to_string())
+        refusal(status, code, &message)
     }
 }
 

@@ -32,13 +32,23 @@ fn begin(server: &Server) -> Result<(Value, BTreeMap<String, String>), String> {
     Ok((begun, query))
 }
 
-/// Signs in with these changes to the ID token and to the provider's redirect.
 fn sign_in(
+    server: &Server,
+    issuer: &Issuer,
+    claims: Value,
+    response: Value,
+) -> Result<Key, String> {
+    let request = authorize(server, issuer, claims, response)?;
+    Ok(Key::of(&post(server, "corp/credentials", request)?))
+}
+
+/// Returns the request that signs in, with these changes to the ID token and to the provider's redirect.
+pub fn authorize(
     server: &Server,
     issuer: &Issuer,
     mut claims: Value,
     mut response: Value,
-) -> Result<Key, String> {
+) -> Result<Value, String> {
     let (begun, query) = begin(server)?;
     claims
         .as_object_mut()
@@ -55,8 +65,7 @@ fn sign_in(
         "/token",
         json!({ "id_token": issuer.token(claims), "access_token": "access-4711" }),
     );
-    let request = json!({ "oidc": { "flow": begun["flow"], "response": response } });
-    Ok(Key::of(&post(server, "corp/credentials", request)?))
+    Ok(json!({ "oidc": { "flow": begun["flow"], "response": response } }))
 }
 
 #[test]

@@ -2,8 +2,8 @@
 //!
 //! Elsewhere: a real OpenID Connect provider, in a browser (`compat-tests/interfaces/console/sso.js`).
 
-mod code_flow;
-mod issuer;
+pub mod code_flow;
+pub mod issuer;
 mod ldap;
 mod web_identity;
 

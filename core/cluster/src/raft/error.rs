@@ -16,7 +16,7 @@ pub enum RaftError {
     #[error("this node is not the leader")]
     NotLeader,
     /// A majority did not confirm this node as leader.
-    #[error("no leader with a majority: {0}")]
+    #[error("no leader has a majority; too many nodes are offline or unreachable")]
     NoQuorum(#[source] Box<LinearizableReadError<Types>>),
     /// The wait timed out. The awaited event can still happen.
     #[error("{0}")]

@@ -27,7 +27,7 @@ pub struct VersionArgs {
     target: ConnectionArgs,
 }
 
-async fn fetch(connection: ServerConnection) -> Result<OwnIdentity, Failure> {
+pub(crate) async fn fetch(connection: ServerConnection) -> Result<OwnIdentity, Failure> {
     CliClient::admin(connection)?
         .send_json(
             ClientCall::new(Method::GET)

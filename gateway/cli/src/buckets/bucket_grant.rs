@@ -69,14 +69,22 @@ pub async fn set(
         None => format!("{kind} {name} has no grant for {bucket}"),
     };
     output.answer(|| text, || serde_json::json!(grant))?;
+    let verb = level.map_or("access", |_| "write to");
     if !grant.other_policies.is_empty() {
-        let verb = level.map_or("access", |_| "write to");
+        let policies = grant.other_policies.join(", ");
+        let groups = match grant.groups.as_slice() {
+            [] => String::new(),
+            groups => format!(" (groups: {})", groups.join(", ")),
+        };
         output.hint(
-            &format!(
-                "other policies may still let {name} {verb} {bucket}: {}",
-                grant.other_policies.join(", ")
-            ),
+            &format!("other policies may still let {name} {verb} {bucket}: {policies}{groups}"),
             "detach them from the user or its groups: minikv policy detach",
+        );
+    }
+    if grant.bucket_policy {
+        output.hint(
+            &format!("the bucket's policy may still let {name} {verb} {bucket}"),
+            &format!("review it: aws s3api get-bucket-policy --bucket {bucket}"),
         );
     }
     Ok(())

@@ -16,7 +16,7 @@ use crate::{DeclaredGroup, DeclaredKey, DeclaredPolicy, DeclaredUser, TenantName
 use minikv_service::store::TenantId;
 use minikv_service::tenancy::identity::access_keys::{MIN_SECRET_BYTES, check_key_labels};
 use minikv_service::tenancy::identity::change::{
-    bad_name, dialect_for, implied_scope, parse, without_duplicates,
+    bad_name, check_addressable, dialect_for, implied_scope, parse, without_duplicates,
 };
 use minikv_service::tenancy::identity::groups::MAX_GROUPS_PER_USER;
 use minikv_service::tenancy::identity::rows::{self, ALL_TENANTS};
@@ -108,6 +108,9 @@ impl Planner<'_> {
         let key = rows::policy_key(tenant, name);
         let old: Option<rows::PolicyRow> = self.get(key.clone())?;
         change.created = old.is_none();
+        if change.created {
+            check_addressable(name)?;
+        }
         if change.created && self.has_policy(ALL_TENANTS, name)? {
             return Err(invalid("a policy for all tenants has this name"));
         }
@@ -138,6 +141,9 @@ impl Planner<'_> {
         let key = rows::group_key(tenant, &change.name);
         let old = self.get(key.clone())?;
         change.created = old.is_none();
+        if change.created {
+            check_addressable(&change.name)?;
+        }
         let old = old.unwrap_or_else(|| rows::Group {
             enabled: true,
             policies: Vec::new(),
@@ -186,6 +192,9 @@ impl Planner<'_> {
         let key = rows::user_key(tenant, &change.name);
         let old = self.get(key.clone())?;
         change.created = old.is_none();
+        if change.created {
+            check_addressable(&change.name)?;
+        }
         let old =
             old.unwrap_or_else(|| rows::User::created_by_admin(&change.name, self.ctx.now_ms()));
         let mut new = old.clone();

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use minikv_cluster::kv::snapshots::SnapshotSchedule;
 use minikv_cluster::kv::{Tenant, TenantRates};
-use minikv_config::users::is_word;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -18,7 +17,7 @@ use crate::{DeclaredQuota, DeclaredRateLimits, DeclaredState, DeclaredTenant};
 use minikv_service::ops::OpContext;
 use minikv_service::outbound::definition::Definition;
 use minikv_service::store::{Bucket, KvError, Limit, TenantId};
-use minikv_service::tenancy::identity::change::{ChangeError, bad_name};
+use minikv_service::tenancy::identity::change::{ChangeError, check_tenant_name};
 use minikv_service::tenancy::identity::rows;
 use minikv_service::tenancy::tenant::TenantSettings;
 
@@ -221,11 +220,11 @@ impl<'a> Planner<'a> {
         let name = &wanted.name;
         let stored = self.snapshot.tenants.get(name).cloned();
         change.created = stored.is_none();
-        if change.created && !is_word(name) {
-            return Err(bad_name(("a tenant", 1), name));
-        }
         if is_reserved(name) {
             return Err(invalid("this name is reserved"));
+        }
+        if change.created {
+            check_tenant_name(name)?;
         }
         let (old, old_limit) = stored.unwrap_or_else(|| {
             // No step with this placeholder is run, because the state is planned again.

@@ -62,6 +62,9 @@ pub struct Explained {
     /// A change that would allow the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instead: Option<String>,
+    /// The bucket that the name means to this caller: `TENANT/BUCKET` in a tenant's own namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<String>,
 }
 
 /// The basis of a decision.
@@ -99,6 +102,7 @@ impl Explained {
             dialect: None,
             because: because.into(),
             instead: None,
+            bucket: None,
         }
     }
 
@@ -170,7 +174,10 @@ pub async fn explain(ctx: &OpContext, asked: ExplainQuery<'_>) -> Result<Explain
     let reads_policy = visit.decision_for(asked.by, Action::GetBucketPolicy, None, &nothing);
     let is_shown = matches!(reads_policy, Decision::Allowed(_));
     let policy = visit.rules().policy.as_ref().filter(|_| is_shown);
-    Ok(in_words(&asked, visit.caller(), &decide, policy))
+    Ok(Explained {
+        bucket: Some(visit.directory_name().to_owned()),
+        ..in_words(&asked, visit.caller(), &decide, policy)
+    })
 }
 
 /// `of_bucket`: its policy, if it may be quoted.

@@ -100,7 +100,7 @@ impl TargetUrl {
             let shown = "http://…@…".to_owned();
             return Err(AddressError::Url(
                 shown,
-                "it must not contain credentials; pass the token with --token-file",
+                "it must not contain credentials; set the token or password separately",
             ));
         }
         let wrong = |why| AddressError::Url(text.chars().take(100).collect(), why);

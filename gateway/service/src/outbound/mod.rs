@@ -70,7 +70,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::tenancy::identity::SharedRing;
-use crate::tenancy::identity::change::ChangeError;
+use crate::tenancy::identity::change::{ChangeError, ErrorKind};
 
 const TABLE: SharedTable = SharedTable::Targets;
 /// Attempts to update a target that is being changed concurrently.
@@ -220,9 +220,10 @@ impl Outbound {
                 && !is_forced
             {
                 let buckets = rules::names(sources, 5).join(", ");
-                return Err(ChangeError::InUse(format!(
-                    "notification rules of these buckets use the target {name}: {buckets}. Remove them first (mc event remove, or an empty PutBucketNotificationConfiguration), or stop its events immediately with --force"
-                )));
+                return Err(ErrorKind::TargetInUse.error(
+                    format!("notification rules of these buckets use the target {name}: {buckets}"),
+                    "remove them first (mc event remove, or an empty PutBucketNotificationConfiguration), or stop its events immediately with --force",
+                ));
             }
             if self.write(name, revision, None).await? {
                 return Ok(());

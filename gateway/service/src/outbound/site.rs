@@ -30,7 +30,7 @@ use super::store::{RemoteStore, StoreCredentials, StoreError, StoreRequest};
 use super::tenants::AllowedTenants;
 use super::trust::Trusted;
 use super::{MAX_TRIES, Outbound, sources, too_fast};
-use crate::tenancy::identity::change::ChangeError;
+use crate::tenancy::identity::change::{ChangeError, ErrorKind};
 use crate::tenancy::identity::sealed::Sealed;
 
 const TABLE: SharedTable = SharedTable::Sites;
@@ -201,9 +201,10 @@ fn destinations(bucket: &Bucket) -> impl Iterator<Item = Destination> {
 }
 
 fn not_found(name: &str) -> ChangeError {
-    ChangeError::NotFound(format!(
-        "there is no site {name}; list sites with minikv site ls, or create one with minikv site add"
-    ))
+    ErrorKind::Missing.error(
+        format!("there is no site {name}"),
+        "list sites with minikv site ls, or create one with minikv site add",
+    )
 }
 
 fn restricted(name: &str) -> ChangeError {
@@ -367,9 +368,10 @@ impl Outbound {
             if let Some((bucket, _)) = used.find(|(_, to)| to.site == name)
                 && !is_forced
             {
-                return Err(ChangeError::InUse(format!(
-                    "the bucket {bucket} is replicated to the site {name}. Remove its rules first (minikv replication remove), or stop replication immediately with --force"
-                )));
+                return Err(ErrorKind::SiteInUse.error(
+                    format!("the bucket {bucket} is replicated to the site {name}"),
+                    "remove its rules first (minikv replication remove), or stop replication immediately with --force",
+                ));
             }
             let key = Bytes::copy_from_slice(name.as_bytes());
             if kv.put_shared_row(TABLE, key, known.revision, None).await? {

@@ -171,6 +171,8 @@ pub struct RemoteStore {
     /// Set once the store has responded. Its address is then known to be correct, so retries
     /// continue long enough for the store to restart.
     is_known: AtomicBool,
+    /// The timeout that a request has exceeded, if the store has not responded since.
+    silent_for: Mutex<Option<Duration>>,
 }
 
 impl RemoteStore {
@@ -190,6 +192,7 @@ impl RemoteStore {
                 by_bucket: BTreeMap::new(),
             }),
             is_known: AtomicBool::new(false),
+            silent_for: Mutex::default(),
         }
     }
 
@@ -205,6 +208,11 @@ impl RemoteStore {
     /// This number changes before a server that has restarted can respond.
     pub fn opened_connections(&self) -> u64 {
         self.route("").client.opened.load(Ordering::Relaxed)
+    }
+
+    /// Set from the first timeout until the next response. Retries hide it from the caller for minutes.
+    pub(crate) fn stall(&self) -> Option<SendError> {
+        self.silent_for.lock().map(SendError::Stalled)
     }
 
     pub fn with_policy(self, policy: RetryPolicy) -> RemoteStore {
@@ -381,7 +389,10 @@ impl RemoteStore {
                 let (head, body) = request.into_parts();
                 let (activity, body) = Activity::watch(body);
                 let response = Box::pin(route.client.send(Request::from_parts(head, body)));
-                activity.wait(timeout, response).await?
+                let response = activity.wait(timeout, response).await;
+                *self.silent_for.lock() =
+                    matches!(response, Err(SendError::Stalled(_))).then_some(timeout);
+                response?
             }
         };
         self.is_known.store(true, Ordering::Relaxed);

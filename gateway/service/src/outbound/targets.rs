@@ -17,7 +17,7 @@ use super::dropped::{self, DroppedEvents};
 use super::rules::{self, SubscribedBuckets};
 use super::tenants::AllowedTenants;
 use super::{MAX_TRIES, Outbound, TABLE, TargetLine, client, progress, too_fast};
-use crate::tenancy::identity::change::ChangeError;
+use crate::tenancy::identity::change::{ChangeError, ErrorKind};
 
 /// A target, as `minikv target ls` shows it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -233,7 +233,8 @@ pub(super) async fn not_found(outbound: &Outbound, name: &str) -> ChangeError {
             ));
         }
     }
-    ChangeError::NotFound(format!(
-        "there is no target {name}; list targets with minikv target ls, or create one with minikv target add"
-    ))
+    ErrorKind::Missing.error(
+        format!("there is no target {name}"),
+        "list targets with minikv target ls, or create one with minikv target add",
+    )
 }

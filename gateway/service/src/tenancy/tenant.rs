@@ -20,10 +20,13 @@ use serde::{Deserialize, Serialize};
 /// Stands for all tenants in a request that shares a policy, site or target. No tenant has this name.
 pub const SHARED: &str = "*";
 
-/// Whether a tenant belongs to the server itself, like the one that stores the audit trail. Such a
-/// tenant cannot be listed or named.
+/// The tenant that owns the audit trail's bucket, so that the bucket counts toward no other tenant's
+/// usage.
+pub(super) const SYSTEM: &str = ".minikv";
+
+/// Whether a tenant belongs to the server itself. Such a tenant cannot be listed or named.
 pub fn is_system(name: &str) -> bool {
-    name.starts_with('.')
+    name == SYSTEM
 }
 
 /// The settings of a tenant's record.

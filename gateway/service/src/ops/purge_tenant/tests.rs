@@ -189,7 +189,7 @@ async fn purge_that_restarts_after_every_step_deletes_all_of_one_tenant() {
         (total.deleted_buckets, total.deleted_versions),
         (2, versions)
     );
-    assert!(matches!(acme.plan().await, Err(ChangeError::NotFound(_))));
+    assert!(acme.plan().await.is_err_and(|error| error.is_not_found()));
     assert_eq!(counts(bolt.plan().await), [1, 2, 0, 1, 1]);
 
     // The old account number does not purge a new tenant with the same name.

@@ -156,7 +156,7 @@ pub(super) fn site_error(
     Destination { site, bucket }: &Destination,
 ) -> OpError {
     match error {
-        ChangeError::NotFound(_) => OpError::Request(format!(
+        error if error.is_not_found() => OpError::Request(format!(
             "There is no site {site}. An administrator can add it: minikv site add {site} --endpoint URL --access-key KEY --secret-key-file FILE"
         )),
         ChangeError::Kv(error) => OpError::kv(error, bucket, ""),

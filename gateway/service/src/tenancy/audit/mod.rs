@@ -49,9 +49,6 @@ use crate::store::{Bucket, CreateBucket, CreateBucketError, GatewayStore, KvErro
 /// The bucket that stores the trail. No request can name it, and `ops::authorize` denies all access to
 /// it.
 pub const BUCKET: &str = minikv_base::types::AUDIT_BUCKET;
-/// The tenant that owns the trail's bucket, so that the bucket counts toward no other tenant's
-/// usage.
-const TENANT: &str = ".minikv";
 /// The requests whose records can wait to be serialized on any machine.
 const MIN_WAITING: usize = 32_768;
 /// More of them can wait if both the cores and the memory budget allow it.
@@ -178,8 +175,8 @@ pub(crate) async fn own_bucket(kv: &Kv) -> Result<Bucket, KvError> {
     }
     let create = CreateBucket {
         name: BUCKET.to_owned(),
-        tenant: kv.ensure_tenant(TENANT).await?,
-        owner: TENANT.to_owned(),
+        tenant: kv.ensure_tenant(super::tenant::SYSTEM).await?,
+        owner: super::tenant::SYSTEM.to_owned(),
         versioning: Versioning::Off,
         lock: false,
         settings: bytes::Bytes::new(),

@@ -407,6 +407,7 @@ impl TrailReader<'_> {
             self.left.searched_bytes = self.left.searched_bytes.saturating_sub(len);
             if line >= lines.start
                 && required.iter().all(|part| text.contains(part))
+                && self.filter.may_take_action(&text)
                 && let Ok(record) = serde_json::from_str(&text)
                 && let Some(record) = self.filter.shown(record)
             {

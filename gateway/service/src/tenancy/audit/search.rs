@@ -28,13 +28,13 @@ pub struct Search {
     /// The object key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// A user's name, canonical id or access key.
+    /// A user's name, canonical id or access key, or `root` or `anonymous`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// A user, access key, policy, tenant, site, notification target or node that an admin call affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affected: Option<String>,
-    /// `DeleteObject`.
+    /// `DeleteObject`, `Sign in` or `Sign out`, in any case.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub action: Option<String>,
     /// `ok`, `refused`, or a code such as `AccessDenied`.
@@ -85,23 +85,70 @@ impl Search {
             let named = at("/requestParameters/bucketName");
             matches(wanted, named) || matches(without_tenant(wanted), named.map(without_tenant))
         });
+        let user = self.user.as_deref().is_none_or(|wanted| {
+            let label = caller_label(&record["userIdentity"]);
+            let paths = [
+                "/userIdentity/userName",
+                "/userIdentity/accessKeyId",
+                "/userIdentity/sessionContext/sessionIssuer/accessKeyId",
+                "/userIdentity/principalId",
+            ];
+            is(&self.user, &paths)
+                || label.is_some_and(|label| matches_any_case(wanted, label))
+                || (at("/userIdentity/type") == Some("AWSAccount")
+                    && matches(wanted, at("/userIdentity/accountId")))
+        });
         outcome
             && affected
             && bucket
             && self.since.is_none_or(|since| time >= since)
             && self.until.is_none_or(|until| time <= until)
             && is(&self.key, &["/requestParameters/key"])
-            && is(&self.action, &["/eventName"])
+            && self.takes_action(at("/eventName").unwrap_or_default())
             && is(&self.request, &["/requestID"])
-            && is(
-                &self.user,
-                &[
-                    "/userIdentity/userName",
-                    "/userIdentity/accessKeyId",
-                    "/userIdentity/sessionContext/sessionIssuer/accessKeyId",
-                    "/userIdentity/principalId",
-                ],
-            )
+            && user
+    }
+
+    fn takes_action(&self, event: &str) -> bool {
+        self.action.as_deref().is_none_or(|wanted| {
+            matches_any_case(wanted, event)
+                || action_label(event).is_some_and(|label| matches_any_case(wanted, label))
+        })
+    }
+}
+
+/// The console's name for one of its own routes.
+fn action_label(event: &str) -> Option<&'static str> {
+    let (method, route) = event.split_once(" /console/v1/")?;
+    match (method, route.split('/').next()?) {
+        ("POST", "session" | "providers") => Some("Sign in"),
+        ("DELETE", "session") => Some("Sign out"),
+        ("POST", "links") => Some("Create presigned URL"),
+        ("POST", "archives") => Some("Download ZIP"),
+        _ => None,
+    }
+}
+
+const ROOT: &str = "root";
+const ANONYMOUS: &str = "anonymous";
+const SERVER: &str = "minikv";
+
+/// The console's name for a caller that is not a user.
+fn caller_label(identity: &Value) -> Option<&'static str> {
+    match identity["type"].as_str()? {
+        "Root" => Some(ROOT),
+        "Unknown" if identity["accessKeyId"].is_null() => Some(ANONYMOUS),
+        "AWSService" => Some(SERVER),
+        _ => None,
+    }
+}
+
+fn matches_any_case(wanted: &str, text: &str) -> bool {
+    match wanted.strip_suffix('*') {
+        Some(start) => text
+            .get(..start.len())
+            .is_some_and(|text| text.eq_ignore_ascii_case(start)),
+        None => text.eq_ignore_ascii_case(wanted),
     }
 }
 
@@ -115,14 +162,18 @@ fn matches(wanted: &str, text: Option<&str>) -> bool {
 
 /// A record as a tenant's administrators see it. `None` if they may not see it.
 ///
-/// They see all actions on their tenant, and their own users' actions on other tenants' buckets.
+/// They see all actions on their tenant, and their own users' sign-ins and actions on other tenants' buckets.
 /// For callers from other tenants they see the account but not the name, as in AWS.
 pub fn seen_by(account: &str, mut record: Value) -> Option<Value> {
     let is = |path, text: &str| record.pointer(path).and_then(Value::as_str) == Some(text);
     let by_own_user = is("/userIdentity/type", "IAMUser") && is("/userIdentity/accountId", account);
     let is_s3 = is("/eventSource", "s3.amazonaws.com");
     if by_own_user {
-        return (is_s3 || is("/recipientAccountId", account)).then_some(record);
+        let is_console = record["eventName"]
+            .as_str()
+            .and_then(action_label)
+            .is_some();
+        return (is_s3 || is_console || is("/recipientAccountId", account)).then_some(record);
     }
     if !is("/recipientAccountId", account) {
         return None;
@@ -174,7 +225,6 @@ impl RecordFilter<'_> {
             key,
             user,
             affected,
-            action,
             outcome,
             request,
             ..
@@ -184,17 +234,31 @@ impl RecordFilter<'_> {
             "refused" => "errorCode",
             code => code,
         });
-        let filters = [request, key, user, affected, action].map(Option::as_deref);
+        let filters = [request, key, affected].map(Option::as_deref);
+        let user = user.as_deref().filter(|wanted| {
+            let labels = [ROOT, ANONYMOUS, SERVER];
+            !labels.iter().any(|label| matches_any_case(wanted, label))
+        });
         let bucket = bucket.as_deref().map(without_tenant);
         let texts = filters
             .into_iter()
-            .chain([bucket, outcome, self.account])
+            .chain([user, bucket, outcome, self.account])
             .flatten();
         let is_escaped = |one: char| one.is_control() || one == '"' || one == '\\';
         texts
             .map(|text| text.trim_end_matches('*'))
             .filter(|text| !text.contains(is_escaped))
             .collect()
+    }
+
+    /// Whether the action in a line may match. Like `required_texts`, this avoids parsing the line.
+    pub(crate) fn may_take_action(&self, line: &str) -> bool {
+        if self.search.action.is_none() {
+            return true;
+        }
+        let event = line.split_once(r#""eventName":""#);
+        let event = event.and_then(|(_, rest)| rest.split('"').next());
+        event.is_none_or(|event| event.contains('\\') || self.search.takes_action(event))
     }
 
     /// Hidden fields are not searched either.

@@ -222,9 +222,8 @@ impl Identities {
 
     /// The server's configuration defines keys that the directory lacks.
     fn explain_missing(&self, by: Rights<'_>, access_key: &str, error: ChangeError) -> ChangeError {
-        let is_configured = matches!(error, ChangeError::NotFound(_))
-            && by.all_tenants
-            && self.keys.is_fixed(access_key);
+        let is_configured =
+            error.is_not_found() && by.all_tenants && self.keys.is_fixed(access_key);
         let Some(key) = self.keys.get(access_key).filter(|_| is_configured) else {
             return error;
         };
@@ -356,8 +355,8 @@ fn changeable_key(
         && rows::key_of(view, access_key)?.is_none_or(|key| !by.principal.is_owner(&key.user_id))
     {
         refuse!(
-            NotFound,
-            "you have no access key {access_key}; list your keys with minikv access-key ls"
+            Missing: "you have no access key {access_key}",
+            "list your keys with minikv access-key ls"
         );
     }
     let key = settled!(managed_key(view, by, access_key)?);

@@ -12,19 +12,24 @@ use bytes::Bytes;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityChange, IdentityView, Tenant};
 use minikv_config::users::is_word;
-use minikv_model::auth::action::Action;
+use minikv_model::auth::action::{Action, ActionScope};
 use minikv_model::auth::policy::{
-    Dialect, NoConditionValues, Policy, PolicyCaller, PolicyQuery, PolicyVerdict, Resource,
+    Dialect, NoConditionValues, Policy, PolicyCaller, PolicyKind, PolicyQuery, PolicyVerdict,
+    Resource,
 };
+use minikv_model::auth::principal::account_number;
+use minikv_model::object::bucket_settings::AccessSettings;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::change::{ChangeError, Planned, covers, managed_user, may_pass_on, parse};
+use super::change::{
+    ChangeError, Planned, covers, managed_user, may_pass_on, parse, without_duplicates,
+};
 use super::groups::{grantable_group, managed_members};
 use super::list::Listed;
 use super::minio_attachments::PolicyHolder;
-use super::permissions::StoredUser;
+use super::permissions::{PolicySource, StoredUser};
 use super::rights::Rights;
 use super::{Identities, PolicyText, action_grants, indexes, policy_text, rows};
 use crate::tenancy::tenant::bucket_of_tenant;
@@ -80,6 +85,11 @@ impl AccessLevel {
         format!("bucket-{}+{bucket}", self.name())
     }
 
+    /// The bucket that a policy with this name grants at this level.
+    pub fn granted_bucket(self, policy: &str) -> Option<&str> {
+        policy.strip_prefix(&self.policy_name(""))
+    }
+
     fn document(self, bucket: &str) -> Value {
         let writes = WRITE.iter().filter(|_| self == AccessLevel::ReadWrite);
         let actions: Vec<_> = READ
@@ -114,6 +124,12 @@ pub struct BucketGrant {
     pub changed: bool,
     /// Other policies, including inherited ones, that may allow more in this bucket than `level`.
     pub other_policies: Vec<String>,
+    /// The groups from which the user inherits any of `other_policies`.
+    #[serde(default)]
+    pub groups: Vec<String>,
+    /// Whether the bucket's own policy may allow more than `level`. For a group, to one of its members.
+    #[serde(default)]
+    pub bucket_policy: bool,
 }
 
 /// A user or group whose policies the caller may change.
@@ -152,15 +168,33 @@ impl<'a> Grantee<'a> {
         &self,
         view: &IdentityView<'_>,
         tenant: TenantId,
-    ) -> Result<Vec<String>, EngineError> {
+    ) -> Result<Vec<(String, PolicySource)>, EngineError> {
         let mut names = match self {
             Grantee::User(name, row) => {
                 StoredUser { tenant, name, row }.policy_names(view, None)?
             }
-            Grantee::Group(_, group) => return Ok(group.policies.clone()),
+            Grantee::Group(_, group) => {
+                let own = |name: &String| (name.clone(), PolicySource::User);
+                group.policies.iter().map(own).collect()
+            }
         };
         names.retain(|(_, source)| !source.is_disabled());
-        Ok(names.into_iter().map(|(name, _)| name).collect())
+        Ok(names)
+    }
+
+    /// The name and canonical ID of the user, or of each member.
+    fn users(
+        &self,
+        view: &IdentityView<'_>,
+        tenant: TenantId,
+    ) -> Result<Vec<(String, String)>, EngineError> {
+        Ok(match self {
+            Grantee::User(name, row) => vec![((*name).to_owned(), row.id.clone())],
+            Grantee::Group(name, _) => indexes::members(view, Some(tenant), &[*name].into())?
+                .into_iter()
+                .map(|(_, name, row)| (name, row.id))
+                .collect(),
+        })
     }
 
     fn row(&self, tenant: TenantId) -> (Bytes, Bytes) {
@@ -212,9 +246,12 @@ impl GrantChange<'_> {
         } else {
             IdentityChange::Nothing
         };
+        let (other_policies, groups) = self.wider_policies(view, tenant.id, &grantee)?;
         let grant = BucketGrant {
             bucket: self.bucket.to_owned(),
-            other_policies: self.wider_policies(view, tenant.id, &grantee)?,
+            other_policies,
+            groups,
+            bucket_policy: self.is_bucket_policy_wider(view, &tenant, &grantee)?,
             tenant: tenant.name,
             level: self.level,
             changed,
@@ -265,30 +302,40 @@ impl GrantChange<'_> {
             }
             Some(PolicyText::Put(row)) if level.is_stored_in(&row, bucket) => Ok(Ok(None)),
             Some(_) => refuse!(
-                Exists,
-                "the policy {name} was edited, so it may allow something else; delete it, or use minikv policy attach"
+                GrantEdited: "the policy {name} was edited, so it may allow something else",
+                "delete it, or use minikv policy attach"
             ),
         }
     }
 
+    /// The main actions that the new level does not allow.
+    fn withheld(&self) -> &'static [Action] {
+        match self.level {
+            None => &[
+                Action::ListBucket,
+                Action::GetObject,
+                Action::PutObject,
+                Action::DeleteObject,
+            ],
+            Some(AccessLevel::ReadOnly) => &[Action::PutObject, Action::DeleteObject],
+            Some(AccessLevel::ReadWrite) => &[],
+        }
+    }
+
+    /// The policies that may allow a withheld action, and the groups that they come from.
     fn wider_policies(
         &self,
         view: &IdentityView<'_>,
         tenant: TenantId,
         grantee: &Grantee<'_>,
-    ) -> Result<Vec<String>, EngineError> {
-        let withheld: &[Action] = match self.level {
-            None => &[Action::GetObject, Action::PutObject, Action::DeleteObject],
-            Some(AccessLevel::ReadOnly) => &[Action::PutObject, Action::DeleteObject],
-            Some(AccessLevel::ReadWrite) => return Ok(Vec::new()),
-        };
+    ) -> Result<(Vec<String>, Vec<String>), EngineError> {
         let allows = |policy: &Policy| {
-            withheld
+            self.withheld()
                 .iter()
                 .any(|action| may_allow(policy, *action, self.bucket))
         };
-        let mut wider = Vec::new();
-        for name in grantee.effective_policies(view, tenant)? {
+        let (mut wider, mut groups) = (Vec::new(), Vec::new());
+        for (name, source) in grantee.effective_policies(view, tenant)? {
             let is_wider = match policy_text(view, tenant, &name)? {
                 Some(PolicyText::BuiltIn(builtin)) => allows(&builtin.policy),
                 Some(PolicyText::Put(row)) => {
@@ -296,22 +343,62 @@ impl GrantChange<'_> {
                 }
                 None => false,
             };
-            if is_wider && !wider.contains(&name) {
+            if is_wider {
                 wider.push(name);
+                if let PolicySource::Group { name, .. } = source {
+                    groups.push(name);
+                }
             }
         }
-        Ok(wider)
+        Ok((without_duplicates(&wider), without_duplicates(&groups)))
+    }
+
+    fn is_bucket_policy_wider(
+        &self,
+        view: &IdentityView<'_>,
+        tenant: &Tenant,
+        grantee: &Grantee<'_>,
+    ) -> Result<bool, EngineError> {
+        // Settings that cannot be read deny every request.
+        let policy = bucket_of_tenant(view, tenant, self.bucket)?
+            .and_then(|bucket| AccessSettings::decode(&bucket.settings).ok()?.policy)
+            .and_then(|text| Policy::parse(text.as_bytes(), PolicyKind::Bucket(self.bucket)).ok());
+        let Some(policy) = policy else {
+            return Ok(false);
+        };
+        let account = &account_number(tenant.id);
+        Ok(grantee
+            .users(view, tenant.id)?
+            .iter()
+            .any(|(name, canonical_id)| {
+                let who = PolicyCaller::Somebody {
+                    account,
+                    user: Some(name),
+                    canonical_id,
+                };
+                self.withheld()
+                    .iter()
+                    .any(|action| policy.can_allow_caller(&query(who, *action, self.bucket)))
+            }))
+    }
+}
+
+/// A request for the whole bucket.
+fn query<'a>(who: PolicyCaller<'a>, action: Action, bucket: &'a str) -> PolicyQuery<'a> {
+    PolicyQuery {
+        who,
+        action,
+        resource: match action.scope() {
+            ActionScope::Object => Resource::Object { bucket, key: "*" },
+            _ => Resource::Bucket(bucket),
+        },
+        facts: &NoConditionValues,
     }
 }
 
 /// An estimate for a warning: the policy allows the action on the whole bucket, or names keys in it.
 fn may_allow(policy: &Policy, action: Action, bucket: &str) -> bool {
-    let query = PolicyQuery {
-        who: PolicyCaller::Nobody,
-        action,
-        resource: Resource::Object { bucket, key: "*" },
-        facts: &NoConditionValues,
-    };
+    let query = query(PolicyCaller::Nobody, action, bucket);
     matches!(policy.says(&query), PolicyVerdict::Allow(_))
         || (policy.can_allow(action) && policy.text().contains(&format!(":::{bucket}/")))
 }
@@ -319,7 +406,8 @@ fn may_allow(policy: &Policy, action: Action, bucket: &str) -> bool {
 /// Whether `bucket grant` or `policy allow` created this policy, and it has not been edited.
 pub(super) fn is_generated(name: &str, row: &rows::PolicyRow) -> bool {
     let is_grant = |level: AccessLevel| {
-        name.strip_prefix(&level.policy_name(""))
+        level
+            .granted_bucket(name)
             .is_some_and(|bucket| level.is_stored_in(row, bucket))
     };
     AccessLevel::ALL.into_iter().any(is_grant) || action_grants::is_generated(name, &row.text)

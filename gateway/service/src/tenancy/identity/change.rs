@@ -16,6 +16,7 @@ use minikv_config::users::is_word;
 use minikv_model::auth::external_name::{self, MAX_NAME_BYTES};
 use minikv_model::auth::policy::{Dialect, Policy};
 use minikv_model::auth::principal::DEFAULT_TENANT;
+use serde::Serialize;
 
 use super::list::Listed;
 use super::permissions::StoredUser;
@@ -38,8 +39,53 @@ pub enum ChangeError {
     Invalid(String),
     #[error("{0}")]
     Denied(String),
+    /// The advice names commands or flags. The console shows its own advice for the kind instead.
+    #[error("{cause}; {advice}")]
+    Advised {
+        kind: ErrorKind,
+        cause: String,
+        advice: String,
+    },
     #[error(transparent)]
     Kv(#[from] KvError),
+}
+
+impl ChangeError {
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(
+            self,
+            ChangeError::NotFound(_)
+                | ChangeError::Advised {
+                    kind: ErrorKind::Missing,
+                    ..
+                }
+        )
+    }
+}
+
+/// `gateway/console/lib/advice.js` branches on these names.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+pub enum ErrorKind {
+    Missing,
+    NameTaken,
+    OtherTenant,
+    TenantNotEmpty,
+    TenantNotSuspended,
+    GroupNotEmpty,
+    PolicyAttached,
+    GrantEdited,
+    TargetInUse,
+    SiteInUse,
+}
+
+impl ErrorKind {
+    pub(crate) fn error(self, cause: impl Into<String>, advice: impl Into<String>) -> ChangeError {
+        ChangeError::Advised {
+            kind: self,
+            cause: cause.into(),
+            advice: advice.into(),
+        }
+    }
 }
 
 pub(super) type Planned<T> = Result<Result<(IdentityChange, T), ChangeError>, EngineError>;
@@ -145,7 +191,7 @@ pub(super) fn check_new_name(
     name: &str,
 ) -> Listed<()> {
     if is_word(name) {
-        return Ok(Ok(()));
+        return Ok(check_addressable(name));
     }
     let is_subject = name.len() <= MAX_NAME_BYTES && !external_name::subject_of(name).is_empty();
     let Some(provider) =
@@ -156,11 +202,33 @@ pub(super) fn check_new_name(
     if rows::provider(view, provider)?.is_none_or(|row| row.tenant != tenant.id.0) {
         refuse!(
             Invalid,
-            "a name with a colon refers to {what} of an identity provider, but tenant {} has no provider {provider}; list providers with minikv idp ls",
+            "a name with a colon refers to {what} of an identity provider, but tenant {} has no provider {provider}",
             tenant.name
         );
     }
     Ok(Ok(()))
+}
+
+/// Rejects the names that clients remove from the path of a URL. Earlier releases accepted them.
+pub fn check_addressable(new_name: &str) -> Result<(), ChangeError> {
+    if matches!(new_name, "." | "..") {
+        return Err(ChangeError::Invalid(format!(
+            "`{new_name}` cannot be a name, because it has a special meaning in URLs; choose another name"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks the name of a new tenant.
+pub fn check_tenant_name(name: &str) -> Result<(), ChangeError> {
+    if !is_word(name) {
+        return Err(bad_name(("a tenant", 1), name));
+    }
+    if name.starts_with('.') {
+        let why = "tenant names that begin with a dot are reserved; choose another name";
+        return Err(ChangeError::Invalid(why.to_owned()));
+    }
+    Ok(())
 }
 
 pub fn without_duplicates(names: &[String]) -> Vec<String> {
@@ -187,10 +255,10 @@ pub(super) fn tenant(
         Some(tenant) if by.reaches(tenant.id) => Ok(tenant),
         // Do not reveal whether the tenant exists.
         _ if !by.all_tenants => Err(only_own_tenant()),
-        _ => Err(ChangeError::NotFound(format!(
-            "there is no tenant {}; list tenants with minikv tenant ls, or create it with minikv tenant create",
-            name.unwrap_or_default()
-        ))),
+        _ => Err(ErrorKind::Missing.error(
+            format!("there is no tenant {}", name.unwrap_or_default()),
+            "list tenants with minikv tenant ls, or create it with minikv tenant create",
+        )),
     })
 }
 
@@ -238,15 +306,16 @@ pub(super) fn managed_user(
     let tenant = settled!(tenant(view, by, who.tenant)?);
     let Some(user) = rows::user(view, tenant.id, who.name)? else {
         let (name, of) = (who.name, &tenant.name);
-        let words = match who.tenant {
-            None if by.all_tenants => format!(
-                "there is no user {name} in tenant {of}; list the users of all tenants with minikv user ls, or select another tenant with --tenant NAME"
-            ),
-            _ => format!(
-                "there is no user {name} in tenant {of}; list users with minikv user ls --tenant {of}"
-            ),
-        };
-        return Ok(Err(ChangeError::NotFound(words)));
+        if who.tenant.is_none() && by.all_tenants {
+            refuse!(
+                Missing: "there is no user {name} in tenant {of}",
+                "list the users of all tenants with minikv user ls, or select another tenant with --tenant NAME"
+            );
+        }
+        refuse!(
+            Missing: "there is no user {name} in tenant {of}",
+            "list users with minikv user ls --tenant {of}"
+        );
     };
     settled!(Delegation::new(view, by).user(StoredUser {
         tenant: tenant.id,
@@ -290,9 +359,10 @@ pub(super) fn managed_key(
     access_key: &str,
 ) -> Result<Result<rows::Key, ChangeError>, EngineError> {
     let none = || {
-        let words =
-            format!("there is no access key {access_key}; list keys with minikv access-key ls");
-        Ok(Err(ChangeError::NotFound(words)))
+        let cause = format!("there is no access key {access_key}");
+        Ok(Err(
+            ErrorKind::Missing.error(cause, "list keys with minikv access-key ls")
+        ))
     };
     let Some(key) = rows::key_of(view, access_key)? else {
         return none();
@@ -376,8 +446,9 @@ pub(crate) fn parse_new(text: &[u8], dialect: Dialect) -> Result<Policy, ChangeE
 // ---- errors ----
 
 pub(super) fn only_own_tenant() -> ChangeError {
-    ChangeError::Denied(
-        "you can manage only your own tenant; omit --tenant and --all-tenants, or use the key of an administrator of all tenants".to_owned(),
+    ErrorKind::OtherTenant.error(
+        "you can manage only your own tenant",
+        "omit --tenant and --all-tenants, or use the key of an administrator of all tenants",
     )
 }
 
@@ -392,7 +463,10 @@ pub fn bad_name((what, least): (&str, usize), name: &str) -> ChangeError {
 }
 
 pub(super) fn no_policy(name: &str) -> ChangeError {
-    ChangeError::NotFound(format!(
-        "there is no policy {name}; list policies with minikv policy ls, or create it with minikv policy put {name} FILE; add --tenant NAME for another tenant's users"
-    ))
+    ErrorKind::Missing.error(
+        format!("there is no policy {name}"),
+        format!(
+            "list policies with minikv policy ls, or create it with minikv policy put {name} FILE; add --tenant NAME for another tenant's users"
+        ),
+    )
 }

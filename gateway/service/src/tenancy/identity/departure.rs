@@ -60,8 +60,8 @@ impl Departing<'_> {
         }
         if suspensions::read(view, found.id)?.is_none() {
             refuse!(
-                InUse,
-                "tenant {name} is not suspended, so it cannot be purged; first run minikv tenant suspend {name}"
+                TenantNotSuspended: "tenant {name} is not suspended, so it cannot be purged",
+                "first run minikv tenant suspend {name}"
             );
         }
         Ok(Ok(found))

@@ -53,11 +53,10 @@ pub(super) fn grantable_group(
 ) -> Listed<(Tenant, rows::Group)> {
     let tenant = settled!(tenant(view, by, which.tenant)?);
     let Some(group) = rows::group(view, tenant.id, which.name)? else {
+        let (name, of) = (which.name, tenant.name);
         refuse!(
-            NotFound,
-            "there is no group {} in tenant {}; list groups with minikv group ls",
-            which.name,
-            tenant.name
+            Missing: "there is no group {name} in tenant {of}",
+            "list groups with minikv group ls"
         );
     };
     settled!(Delegation::new(view, by).policies(tenant.id, &group.policies)?);
@@ -105,11 +104,10 @@ impl Identities {
             let tenant = settled!(tenant(view, by, which.tenant)?);
             settled!(check_new_name(view, &tenant, "a group", which.name)?);
             if rows::group(view, tenant.id, which.name)?.is_some() {
+                let (name, of) = (which.name, tenant.name);
                 refuse!(
-                    Exists,
-                    "group {} already exists in tenant {}; list groups with minikv group ls",
-                    which.name,
-                    tenant.name
+                    NameTaken: "group {name} already exists in tenant {of}",
+                    "list groups with minikv group ls"
                 );
             }
             settled!(Delegation::new(view, by).policies(tenant.id, policies)?);
@@ -136,9 +134,16 @@ impl Identities {
                 return put(&tenant, which, &group);
             }
             if let (Some(member), None) = (members.first(), external_name::provider_of(name)) {
-                refuse!(InUse, "group {name} still has members; remove them first: minikv group remove {name} {member} --tenant {}", tenant.name);
+                let of = tenant.name;
+                refuse!(
+                    GroupNotEmpty: "group {name} still has members",
+                    "remove them first: minikv group remove {name} {member} --tenant {of}"
+                );
             }
-            Ok(Ok((IdentityChange::Delete(rows::group_key(tenant.id, name)), ())))
+            Ok(Ok((
+                IdentityChange::Delete(rows::group_key(tenant.id, name)),
+                (),
+            )))
         })
         .await
     }

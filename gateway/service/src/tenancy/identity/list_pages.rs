@@ -17,7 +17,7 @@ use minikv_model::auth::principal::{DEFAULT_TENANT, account_number};
 use minikv_model::object::dates;
 use serde::de::DeserializeOwned;
 
-use super::change::{ChangeError, Delegation, parse};
+use super::change::{ChangeError, Delegation, ErrorKind, parse};
 use super::groups::GroupLine;
 use super::indexes::{self, EXTERNAL_USERS, GROUPS, KEYS, KeyOwner, SESSIONS, USERS};
 use super::list::{
@@ -365,9 +365,10 @@ impl Identities {
     pub async fn key_page(&self, query: ListQuery<'_>, user: Option<&str>) -> LinePage<KeyLine> {
         let Some(page) = self.visible_keys(&query, KEYS, user).await? else {
             let name = user.unwrap_or_default();
-            return Err(ChangeError::NotFound(format!(
-                "there is no user {name}; list users with minikv user ls"
-            )));
+            return Err(ErrorKind::Missing.error(
+                format!("there is no user {name}"),
+                "list users with minikv user ls",
+            ));
         };
         Ok(page.map(|(access_key, tenant, key)| KeyLine {
             access_key,

@@ -9,8 +9,8 @@ use minikv_model::auth::policy::{Dialect, builtin};
 use minikv_model::auth::principal::DEFAULT_TENANT;
 
 use super::change::{
-    ChangeError, Planned, UserRef, bad_name, covers, covers_stored, dialect_for, managed_user,
-    may_pass_on, no_policy, parse_new, scope,
+    ChangeError, Planned, UserRef, bad_name, check_addressable, covers, covers_stored, dialect_for,
+    managed_user, may_pass_on, no_policy, parse_new, scope,
 };
 use super::rights::Rights;
 use super::rows::{self, ALL_TENANTS};
@@ -50,6 +50,9 @@ impl Identities {
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let of = settled!(scope(view, by, of, name)?);
             let old = rows::policy(view, of, name)?;
+            if old.is_none() {
+                settled!(check_addressable(name));
+            }
             let dialect = settled!(dialect_for(dialect, old.as_ref().map(|old| old.dialect)));
             let parsed = settled!(parse_new(text, dialect));
             settled!(covers(by, name, &parsed));
@@ -105,8 +108,8 @@ impl Identities {
                 let tenant = view.tenant(tenant)?.map(|tenant| tenant.name);
                 let tenant = tenant.unwrap_or_default();
                 refuse!(
-                    InUse,
-                    "{kind} {holder} of tenant {tenant} has the policy {name}; detach it first: minikv policy detach {name} --{kind} {holder} --tenant {tenant}"
+                    PolicyAttached: "{kind} {holder} of tenant {tenant} has the policy {name}",
+                    "detach it first: minikv policy detach {name} --{kind} {holder} --tenant {tenant}"
                 );
             }
             for (provider, row) in rows::providers(view)? {

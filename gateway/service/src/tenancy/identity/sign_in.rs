@@ -331,8 +331,8 @@ impl Identities {
                 .filter(|key| rows::is_session(id) && by.reaches(TenantId(key.tenant)));
             let Some(key) = key else {
                 refuse!(
-                    NotFound,
-                    "there is no session {id}; list sessions with minikv session ls"
+                    Missing: "there is no session {id}",
+                    "list sessions with minikv session ls"
                 );
             };
             if let Some(row) = &rows::owner_of(view, &key)? {

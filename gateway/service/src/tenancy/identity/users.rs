@@ -8,14 +8,14 @@ use std::sync::atomic::Ordering;
 
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{DirectoryPage, IdentityChange, IdentityView, ListWindow};
-use minikv_config::users::{DEMO_TENANT, is_word};
+use minikv_config::users::DEMO_TENANT;
 use minikv_model::auth::principal::DEFAULT_TENANT;
 
 use super::access_keys::protect_login;
 use super::bucket_grants::{delete_if_unused, is_generated};
 use super::change::{
-    ChangeError, Planned, StatusChange, UserRef, bad_name, check_new_name, managed_user,
-    may_pass_on, only_own_tenant, tenant, without_duplicates,
+    ChangeError, ErrorKind, Planned, StatusChange, UserRef, check_new_name, check_tenant_name,
+    managed_user, may_pass_on, only_own_tenant, tenant, without_duplicates,
 };
 use super::departure::Departing;
 use super::indexes::{KEYS, KeyOwner};
@@ -59,16 +59,15 @@ fn deletable(
     let buckets = view.buckets_of(tenant.id)?.len();
     if users + policies + buckets > 0 {
         refuse!(
-            InUse,
-            "tenant {name} still has {buckets} buckets, {users} users and {policies} policies; delete them first: \
-             minikv bucket ls, minikv user ls --tenant {name}, minikv policy ls --tenant {name}. \
+            TenantNotEmpty: "tenant {name} still has {buckets} buckets, {users} users and {policies} policies",
+            "delete them first: minikv bucket ls, minikv user ls --tenant {name}, minikv policy ls --tenant {name}. \
              To delete everything, suspend the tenant and add --purge"
         );
     }
     if let Some((_, group, _)) = rows::groups(view, Some(tenant.id))?.first() {
         refuse!(
-            InUse,
-            "tenant {name} still has the group {group}; delete it first with minikv group delete"
+            TenantNotEmpty: "tenant {name} still has the group {group}",
+            "delete it first with minikv group delete"
         );
     }
     if let Some((provider, _)) = rows::providers(view)?
@@ -94,9 +93,7 @@ impl Identities {
         if !by.all_tenants {
             return Err(only_own_tenant());
         }
-        if !is_word(name) {
-            return Err(bad_name(("a tenant", 1), name));
-        }
+        check_tenant_name(name)?;
         if name == DEMO_TENANT {
             let words = format!(
                 "the tenant {name} is reserved for the HTTP port's demo; choose another name"
@@ -105,9 +102,10 @@ impl Identities {
         }
         let made = self.kv.create_tenant(name, settings.encode()).await?;
         made.ok_or_else(|| {
-            ChangeError::Exists(format!(
-                "tenant {name} already exists; list tenants with minikv tenant ls"
-            ))
+            ErrorKind::NameTaken.error(
+                format!("tenant {name} already exists"),
+                "list tenants with minikv tenant ls",
+            )
         })
     }
 
@@ -137,8 +135,8 @@ impl Identities {
             let (id, grants) = settled!(deletable(view, by, name, departing)?);
             if let Some(grant) = grants.first() {
                 refuse!(
-                    InUse,
-                    "tenant {name} still has the policy {grant}; delete it first with minikv policy delete"
+                    TenantNotEmpty: "tenant {name} still has the policy {grant}",
+                    "delete it first with minikv policy delete"
                 );
             }
             Ok(Ok((IdentityChange::DeleteTenant(id), id)))
@@ -164,10 +162,10 @@ impl Identities {
             let tenant = settled!(tenant(view, by, new.tenant)?);
             settled!(check_new_name(view, &tenant, "a user", name)?);
             if rows::user(view, tenant.id, name)?.is_some() {
+                let of = tenant.name;
                 refuse!(
-                    Exists,
-                    "user {name} already exists in tenant {}; list users with minikv user ls",
-                    tenant.name
+                    NameTaken: "user {name} already exists in tenant {of}",
+                    "list users with minikv user ls"
                 );
             }
             for policy in new.policies {
