@@ -309,6 +309,12 @@ step_minio_setups() { compat-tests/deployment/containers/run.sh --minio-setups -
 step more-tools foreground 10 release
 step_more_tools() { bash compat-tests/install.sh --full; }
 
+step console-access foreground 4 more-tools earlier-releases
+step_console_access() {
+  compat-tests/interfaces/console/run.sh "$minikv" access
+  PROFILES=desktop EARLIER_MINIKV=$earlier/ce8b6e9/minikv with_clients compat-tests/interfaces/console/run.sh "$minikv" outages dot_names connect
+}
+
 step openapi foreground 4 more-tools
 step_openapi() { bash compat-tests/interfaces/openapi/run.sh "$minikv"; }
 

@@ -1,7 +1,7 @@
 // The application shell: the session, navigation and the upload panel.
 
 import { html, render, useEffect, useRef, useState } from "./vendor/htm-preact.js";
-import { goOn, readSession, signOut, whenOthersSignIn, whenSessionChanges } from "./lib/api.js";
+import { askAnonymously, goOn, readSession, signOut, whenOthersSignIn, whenSessionChanges } from "./lib/api.js";
 import { keepFocus } from "./lib/focus.js";
 import { visible } from "./lib/format.js";
 import { Icon } from "./lib/icons.js";
@@ -38,6 +38,22 @@ const PAGES = [
   { name: "keys", words: "My keys", icon: "key", flag: "own_keys", load: () => import("./pages/keys.js") },
   { name: "connect", words: "Connect", icon: "plug", load: () => import("./pages/connect.js") },
 ];
+
+/** A browser remembers that a module failed to load, and does not request it again until the document is reloaded. */
+let hasBrokenModule = false;
+
+/** @param {(typeof PAGES)[number]} page */
+async function loadPage(page) {
+  // If the server is down, fail here, where a retry needs no reload.
+  await askAnonymously("GET", "/console/icon.svg");
+  try {
+    return (await page.load()).Page;
+  } catch {
+    if (hasBrokenModule) location.reload();
+    hasBrokenModule = true;
+    throw new Error("This page could not be loaded. The server may be restarting.");
+  }
+}
 
 const THEME = "minikv-theme";
 
@@ -79,17 +95,14 @@ function Frame({ session }) {
   const route = useRoute();
   const [isDark, turnTheme] = useTheme();
   const [isOpen, setOpen] = useState(false);
-  const [pages, setPages] = useState(/** @type {Record<string, any>} */ ({}));
-  const [error, setError] = useState(/** @type {Error | undefined} */ (undefined));
+  const [pages, setPages] = useState(/** @type {Record<string, { Page?: any, error?: Error }>} */ ({}));
   const mine = PAGES.filter(({ needs, flag }) => (!needs || session.can.includes(needs)) && (!flag || session[flag]));
   const open = mine.find(({ name }) => name === route.page) ?? mine[0];
-  const Page = pages[open.name];
+  const { Page, error } = pages[open.name] ?? {};
   const load = () => {
-    setError(undefined);
-    open.load().then(
-      ({ Page }) => setPages((all) => ({ ...all, [open.name]: Page })),
-      () => setError(new Error("This page could not be loaded. The server may be restarting.")),
-    );
+    const set = (/** @type {object} */ state) => setPages((all) => ({ ...all, [open.name]: state }));
+    set({});
+    loadPage(open).then((Page) => set({ Page }), (error) => set({ error }));
   };
   useEffect(() => {
     if (!Page) load();

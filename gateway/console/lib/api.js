@@ -3,6 +3,8 @@
 // A session needs both a cookie, which scripts cannot read, and a token (the proof). This file stores the proof and sends it with each
 // request, which a page from another origin cannot do.
 
+import { advised } from "./advice.js";
+
 /**
  * @typedef {object} Session
  * @property {string} access_key
@@ -56,7 +58,7 @@ let told = () => {};
 let pause;
 let downloads = 0;
 
-/** @type {(body: string) => { code?: string, message?: string }} */
+/** @type {(body: string) => { code?: string, message?: string, kind?: string, cause?: string }} */
 const parseError = (body) => (body.startsWith("{") && JSON.parse(body).error) || {};
 
 /** @param {(place: Place | undefined) => void} listener called after sign-in, and with `undefined` when the session ends */
@@ -90,10 +92,12 @@ async function signedInAgain(signal) {
  */
 async function send(method, path, body, signal, headers) {
   const proof = localStorage.getItem(PROOF);
+  // Browsers remove the segments "." and "..", which earlier releases accepted as names. The server takes them with a tilde.
+  const url = path.replace(/^\/admin\/[^?]*/, (route) => route.replace(/\/(?=\.\.?(\/|$))/g, "/~"));
   /** @type {Response} */
   let response;
   try {
-    response = await fetch(path, {
+    response = await fetch(url, {
       method,
       headers: proof ? { ...headers, "x-minikv-console": proof } : headers,
       signal,
@@ -105,8 +109,8 @@ async function send(method, path, body, signal, headers) {
   }
   if (response.ok) return response;
   const text = await response.text();
-  const { code = "Error", message = `The server returned HTTP ${response.status}.` } = parseError(text);
-  throw new Refused(code, message, response.status);
+  const { code = "Error", message = `The server returned HTTP ${response.status}.`, kind, cause } = parseError(text);
+  throw new Refused(code, advised({ message, kind, cause }), response.status);
 }
 
 /**

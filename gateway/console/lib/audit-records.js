@@ -6,14 +6,28 @@ import { ask } from "./api.js";
 import { FORMULA_START, csvLine, saveFile } from "./csv.js";
 import { localInputTime } from "./format.js";
 
+// The search accepts these labels and those of `recordAction`: gateway/service/src/tenancy/audit/search.rs.
+
 /** @param {any} record */
 export function recordUser({ userIdentity: of = {} }) {
-  return of.userName ?? (of.type === "Root" ? "root" : of.accessKeyId) ?? "Anonymous";
+  const label = { Root: "root", AWSService: "minikv", AWSAccount: of.accountId }[String(of.type)];
+  return of.userName ?? label ?? of.accessKeyId ?? "Anonymous";
+}
+
+/** @type {Record<string, string>} */
+const CONSOLE_ACTIONS = { "POST session": "Sign in", "POST providers": "Sign in", "DELETE session": "Sign out", "POST links": "Create presigned URL", "POST archives": "Download ZIP" };
+
+/** The console's own routes get readable names. @param {any} record */
+export function recordAction({ eventName: name }) {
+  const [, method, route] = /^(\w+) \/console\/v1\/([^/]*)/.exec(name) ?? [];
+  return CONSOLE_ACTIONS[`${method} ${route}`] ?? name;
 }
 
 /** The request parameters that name the target of an admin call, and their labels. */
 const TARGET = {
   userName: "user",
+  groupName: "group",
+  providerName: "provider",
   accessKeyId: "key",
   policyNames: "policy",
   tenantName: "tenant",

@@ -10,11 +10,12 @@ import { tellError, useUnmountSignal } from "./ui.js";
 /** @typedef {(fields: Fields, all: (name: string) => string[]) => Promise<void>} Submit `all` returns the values of a repeated field. */
 
 /**
- * A native modal dialog: it traps the focus and closes on Escape.
+ * A native modal dialog: it traps the focus and closes on Escape. A click outside does nothing, because closing can discard input or stop work.
  *
- * @param {{ title: string, close: () => void, children?: Child, wide?: boolean, full?: boolean }} props `full`: it fills the window
+ * @param {{ title: string, close: () => void, children?: Child, wide?: boolean, full?: boolean, keep?: boolean }} props
+ *   `full`: it fills the window. `keep`: it ignores a single Escape
  */
-export function Dialog({ title, close, children, wide = false, full = false }) {
+export function Dialog({ title, close, children, wide = false, full = false, keep = false }) {
   const own = useRef(/** @type {HTMLDialogElement | null} */ (null));
   useLayoutEffect(() => {
     const before = document.activeElement;
@@ -24,10 +25,7 @@ export function Dialog({ title, close, children, wide = false, full = false }) {
       if (before instanceof HTMLElement) queueMicrotask(() => before.focus());
     };
   }, []);
-  const outside = (/** @type {MouseEvent} */ event) => {
-    if (event.target === own.current) close();
-  };
-  return html`<dialog ref=${own} class=${full ? "full" : wide ? "wide" : ""} aria-label=${visible(title)} onClose=${close} onMouseDown=${outside}>
+  return html`<dialog ref=${own} class=${full ? "full" : wide ? "wide" : ""} aria-label=${visible(title)} onClose=${close} onCancel=${keep ? (/** @type {Event} */ event) => event.preventDefault() : undefined}>
     <div class="inside">
       <header>
         <h2>${visible(title)}</h2>
@@ -102,16 +100,16 @@ function readFields(form) {
 /**
  * A dialog with a form. `send` receives the field values by name.
  *
- * @param {{ title: string, action: string, close: () => void, send: Submit, children?: Child, wide?: boolean, aside?: Child }} props `aside`: a secondary button
+ * @param {{ title: string, action: string, close: () => void, send: Submit, children?: Child, wide?: boolean, keep?: boolean, aside?: Child }} props `aside`: a secondary button
  */
-export function Form({ title, action, close, send, children, wide, aside }) {
+export function Form({ title, action, close, send, children, wide, keep, aside }) {
   const { busy, run, alert } = useAction();
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const fields = readFields(/** @type {HTMLFormElement} */ (event.target));
     run(() => send(Object.fromEntries(fields), (wanted) => fields.filter(([name]) => name === wanted).map(([, value]) => value)));
   };
-  return html`<${Dialog} title=${title} close=${close} wide=${wide}>
+  return html`<${Dialog} title=${title} close=${close} wide=${wide} keep=${keep}>
     <form onSubmit=${submit}>
       ${children}
       ${alert}

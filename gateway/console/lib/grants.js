@@ -5,6 +5,7 @@ import { ask, path } from "./api.js";
 import { Form } from "./dialogs.js";
 import { SelectField, TextField } from "./fields.js";
 import { Icon } from "./icons.js";
+import { reduceAccess } from "./own-access.js";
 import { listBuckets } from "./s3.js";
 import { tell, tellError, useLoad, useWork } from "./ui.js";
 
@@ -27,10 +28,14 @@ export function parseGrant(policy) {
  */
 export async function setGrant({ kind, name, tenant }, bucket, level) {
   const url = path`/admin/v1/buckets/${bucket}/access?${kind}=${name}&tenant=${tenant}`;
-  const { other_policies: others } = await (level ? ask("PUT", url + path`&level=${level}`) : ask("DELETE", url));
+  const { other_policies: policies, groups = [], bucket_policy: isInBucketPolicy } = await (level ? ask("PUT", url + path`&level=${level}`) : ask("DELETE", url));
   const done = level ? `Granted ${name} ${level} access to "${bucket}".` : `Revoked the grant of "${bucket}" to ${name}.`;
+  const others = [
+    policies.length > 0 && `${policies.join(", ")}${groups.length > 0 ? ` (${groups.length > 1 ? "groups" : "group"} ${groups.join(", ")})` : ""}`,
+    isInBucketPolicy && "the bucket's policy",
+  ].filter(Boolean);
   if (others.length === 0) tell(done);
-  else tellError(`${done} Other policies may still allow ${level ? "writing" : "access"}: ${others.join(", ")}.`);
+  else tellError(`${done} Other policies may still allow ${level ? "writing" : "access"}: ${others.join(" and ")}.`);
 }
 
 /**
@@ -56,18 +61,20 @@ export function GrantFields({ session, tenant, required = false }) {
   </div>`;
 }
 
-/** @param {{ holder: Holder, policies: string[], mayChange: boolean, session: Session, reload: () => Promise<void> }} props */
-export function Grants({ holder, policies, mayChange, session, reload }) {
+/** @param {{ holder: Holder, policies: string[], mayChange: boolean, isOwn?: boolean, session: Session, reload: () => Promise<void> }} props */
+export function Grants({ holder, policies, mayChange, isOwn = false, session, reload }) {
   const [adds, setAdds] = useState(false);
   const [busy, run] = useWork();
   const grants = policies.flatMap((policy) => parseGrant(policy) ?? []).sort((one, other) => one.bucket.localeCompare(other.bucket));
   const mayGrant = mayChange && session.can.includes("minikv:ManagePolicies");
   /** @type {import("./dialogs.js").Submit} */
-  const send = async ({ bucket, level }) => {
-    await setGrant(holder, bucket.trim(), level);
-    await reload();
-    setAdds(false);
-  };
+  const send = ({ bucket, level }) =>
+    reduceAccess(isOwn && level === "read-only" && grants.some((grant) => grant.bucket === bucket.trim()), "Change my access", async () => {
+      await setGrant(holder, bucket.trim(), level);
+      await reload();
+      setAdds(false);
+    });
+  const revoke = (/** @type {string} */ bucket) => run(() => reduceAccess(isOwn, "Revoke my access", () => setGrant(holder, bucket).then(reload)));
   if (!mayGrant && grants.length === 0) return null;
   return html`<section aria-label="Bucket access">
     <h3>Bucket access</h3>
@@ -76,7 +83,7 @@ export function Grants({ holder, policies, mayChange, session, reload }) {
         ({ bucket, level }) =>
           html`<li key=${`${level} ${bucket}`}>
             <span>${bucket}<small>${LEVELS[level]}</small></span>
-            ${mayGrant && html`<button class="button" disabled=${busy} aria-label=${`Revoke ${bucket}`} onClick=${() => run(() => setGrant(holder, bucket).then(reload))}>Revoke</button>`}
+            ${mayGrant && html`<button class="button" disabled=${busy} aria-label=${`Revoke ${bucket}`} onClick=${() => revoke(bucket)}>Revoke</button>`}
           </li>`,
       )}
     </ul>

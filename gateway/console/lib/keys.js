@@ -11,14 +11,24 @@ import { Code, Field, Switch, Tag, useWork } from "./ui.js";
 /** @typedef {{ access_key: string, enabled: boolean, created: string, expires?: string, last_used?: string, policy?: string, name: string, description: string }} Key */
 /** @typedef {{ access_key: string, secret_key: string }} Made */
 
+/** @type {Made | undefined} kept only in memory, because a URL would enter the browser's history */
+let handedOver;
+
+/** Returns the key for which the user has just chosen "Configure a client", and forgets it. */
+export function takeNewKey() {
+  const made = handedOver;
+  handedOver = undefined;
+  return made;
+}
+
 /** @param {{ made: Made, close: () => void }} props */
 export function Secret({ made, close }) {
   const text = `export AWS_ACCESS_KEY_ID=${made.access_key}\nexport AWS_SECRET_ACCESS_KEY=${made.secret_key}`;
-  return html`<${Dialog} title="Retrieve access key" close=${close}>
+  return html`<${Dialog} title="Retrieve access key" close=${close} keep>
     <p><b>This is the only time the secret key is shown.</b> Store it securely.</p>
     <${Code} text=${text} />
     <footer>
-      <a class="button" href=${link("connect", "", { key: made.access_key })}>Configure a client</a>
+      <a class="button" href=${link("connect", "", { key: made.access_key })} onClick=${() => (handedOver = made)}>Configure a client</a>
       <button class="button primary" onClick=${close}>Done</button>
     </footer>
   <//>`;
@@ -41,6 +51,11 @@ export function NewKey({ user, close, done }) {
       <select name="seconds">${TIMES.map(([words, seconds]) => html`<option key=${seconds} value=${seconds}>${seconds ? `Expires in ${words}` : words}</option>`)}</select>
     <//>
   <//>`;
+}
+
+/** @param {Key} key */
+function hasExpired({ expires }) {
+  return expires !== undefined && Date.parse(expires) <= Date.now();
 }
 
 /** @param {{ keys: Key[], mayChange: boolean, reload: () => void, session: import("./api.js").Session, show: (made: Made) => void }} props */
@@ -74,17 +89,19 @@ export function Keys({ keys, mayChange, reload, session, show }) {
               ${key.name && html`<b>${key.name}</b>${" "}`}<code>${key.access_key}</code>
               ${key.description && html`<small>${key.description}</small>`}
               <small>
-                ${key.last_used ? `Last used ${calendarDay(key.last_used)}` : "Never used"}${key.expires ? ` · expires ${exactTime(key.expires)}` : ""}${key.policy ? " · restricted by a policy" : ""}${key.access_key ===
+                ${key.last_used ? `Last used ${calendarDay(key.last_used)}` : "Never used"}${key.expires ? ` · ${hasExpired(key) ? "expired" : "expires"} ${exactTime(key.expires)}` : ""}${key.policy ? " · restricted by a policy" : ""}${key.access_key ===
                 session.access_key
                   ? " · current session"
                   : ""}
               </small>
             </div>
-            ${mayChange
-              ? html`<${Switch} on=${key.enabled} disabled=${busy} label="Enabled" change=${(/** @type {boolean} */ on) => (on || key.access_key !== session.access_key ? turn(key, on) : setDoomed(["disable", key]))} />
-                  <button class="button" onClick=${() => setDoomed(["rotate", key])}>Rotate secret</button>
-                  <button class="quiet" aria-label=${`Delete access key ${key.access_key}`} onClick=${() => setDoomed(["delete", key])}><${Icon} name="trash" /></button>`
-              : !key.enabled && html`<${Tag} text="Disabled" kind="bad" />`}
+            ${hasExpired(key)
+              ? html`<${Tag} text="Expired" kind="bad" />`
+              : mayChange
+                ? html`<${Switch} on=${key.enabled} disabled=${busy} label="Enabled" change=${(/** @type {boolean} */ on) => (on || key.access_key !== session.access_key ? turn(key, on) : setDoomed(["disable", key]))} />
+                    <button class="button" onClick=${() => setDoomed(["rotate", key])}>Rotate secret</button>`
+                : !key.enabled && html`<${Tag} text="Disabled" kind="bad" />`}
+            ${mayChange && html`<button class="quiet" aria-label=${`Delete access key ${key.access_key}`} onClick=${() => setDoomed(["delete", key])}><${Icon} name="trash" /></button>`}
           </li>`,
       )}
     </ul>

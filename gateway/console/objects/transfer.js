@@ -63,7 +63,7 @@ function Progress({ title, verb, plan, close, done }) {
   // Repeating a stopped plan would replace objects that the user was not asked about.
   const mayReplace = conflicts.length === outcome.conflictCount || !isStopped;
   const asks = !control && conflicts.length > 0;
-  return html`<${Dialog} title=${title} close=${close}>
+  return html`<${Dialog} title=${title} close=${close} keep=${Boolean(control)}>
     <p role="status">${summarize()}${control && " Keep this dialog open to continue."}</p>
     ${!control && failures.length > 0 && html`<p class="refused" role="alert">Some objects were not ${verb.toLowerCase()}:</p><${Report} label="Failures" lines=${failures} />`}
     ${asks &&

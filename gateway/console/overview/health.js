@@ -33,10 +33,11 @@ const warning = (what, fix, link) => ({ severity: "warning", what, fix, link });
 /**
  * @param {Summary} summary
  * @param {boolean} isRoot
+ * @param {string} [ownTopic] of the open page, which needs no link
  * @returns {Finding[]}
  */
-export function listProblems({ health }, isRoot) {
-  return health.problems.map(({ topic, severity, what, fix }) => ({ severity, what: `${capitalized(what)}.`, fix: fix && `${capitalized(fix)}.`, link: (isRoot ? ROOT_PAGES : PAGES)[topic] }));
+export function listProblems({ health }, isRoot, ownTopic) {
+  return health.problems.map(({ topic, severity, what, fix }) => ({ severity, what: `${capitalized(what)}.`, fix: fix && `${capitalized(fix)}.`, link: topic === ownTopic ? undefined : (isRoot ? ROOT_PAGES : PAGES)[topic] }));
 }
 
 /**

@@ -1,7 +1,7 @@
 // The audit trail: a live view, a search and its export.
 
 import { html, useCallback, useLayoutEffect, useRef, useState } from "../vendor/htm-preact.js";
-import { exportRecords, newestRecords, recordResource, recordUser } from "../lib/audit-records.js";
+import { exportRecords, newestRecords, recordAction, recordResource, recordUser } from "../lib/audit-records.js";
 import { Form } from "../lib/dialogs.js";
 import { SelectField, TextField } from "../lib/fields.js";
 import { counted, exactTime, localInputTime, visible } from "../lib/format.js";
@@ -13,16 +13,11 @@ import { Empty, Head, LoadStatus, Tag, tell, tellError, useLoad, useRepeat, useU
 const LIMITS = [200, 1000, 5000];
 /** How far the browser's clock may be ahead of the server's. */
 const MAX_SKEW_MS = 900_000;
+const FILTERS = ["user", "bucket", "key", "affected", "action", "since", "until", "outcome", "request"];
 
-/**
- * The label of a record's action. The console's own routes get readable names.
- *
- * @param {any} record
- */
-function did({ eventName: name }) {
-  if (name === "POST /console/v1/session") return "Sign in";
-  if (name === "DELETE /console/v1/session") return "Sign out";
-  return name.replace(/^POST \/console\/v1\/links\//, "Create presigned URL for ");
+/** Drops what an edited or shared address may have besides valid filters. @param {Record<string, string>} query */
+function filtersOf(query) {
+  return Object.fromEntries(Object.entries(query).filter(([name, value]) => FILTERS.includes(name) && (["since", "until"].includes(name) ? /^\d{1,15}$/.test(value) : value)));
 }
 
 /** @param {any} record */
@@ -36,7 +31,7 @@ function Line({ record }) {
   return html`<tr class=${record.errorCode ? "bad" : ""}>
       <td class="soft" title=${record.eventTime}>${exactTime(record.eventTime)}</td>
       <th scope="row">${visible(recordUser(record))}</th>
-      <td><button class="plain" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>${visible(did(record))}</button> ${record.errorCode && html`<${Tag} text=${record.errorCode} kind="bad" />`}</td>
+      <td><button class="plain" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>${visible(recordAction(record))}</button> ${record.errorCode && html`<${Tag} text=${record.errorCode} kind="bad" />`}</td>
       <td>${visible(recordResource(record))}</td>
     </tr>
     ${isOpen && html`<tr class="whole"><td colspan="4"><pre tabindex="0">${JSON.stringify(record, null, 2).split("\n").map(visible).join("\n")}</pre></td></tr>`}`;
@@ -49,6 +44,8 @@ function Filters({ query }) {
   const submit = (/** @type {any} */ event) => {
     event.preventDefault();
     const fields = Object.fromEntries([...new FormData(event.target)].map(([name, value]) => [name, String(value).trim()]));
+    // The table shows "user=alice".
+    fields.affected = fields.affected.replace(/^[a-z]+=/, "");
     // The range includes the whole of its last minute.
     const [since, until] = [Date.parse(fields.since), Date.parse(fields.until) + 59_999];
     if (since > until) tellError("The start of the date range is after its end.");
@@ -57,7 +54,7 @@ function Filters({ query }) {
   const text = (/** @type {string} */ name, /** @type {string} */ label, placeholder = "") => html`<${TextField} name=${name} label=${label} value=${query[name]} placeholder=${placeholder} />`;
   const date = (/** @type {string} */ name, /** @type {string} */ label) => html`<${TextField} name=${name} label=${label} type="datetime-local" value=${localInputTime(Number(query[name])).slice(0, 16)} />`;
   return html`<form class="filters" ref=${form} onSubmit=${submit}>
-    ${text("user", "User or key")}${text("bucket", "Bucket")}${text("affected", "Affected", "User, key or policy")}${text("action", "Action", "Delete*")}${date("since", "From")}${date("until", "To")}
+    ${text("user", "User or key")}${text("bucket", "Bucket")}${text("key", "Object", "folder/*")}${text("affected", "Affected", "User, key or policy")}${text("action", "Action", "Delete*")}${date("since", "From")}${date("until", "To")}
     <${SelectField} name="outcome" label="Outcome" options=${{ "": "All", ok: "Succeeded", refused: "Failed" }} value=${query.outcome} />
     <div class="actions"><button class="button primary">Search</button>${Object.keys(query).length > 0 && html`<a href=${link("audit")}>Clear</a>`}</div>
   </form>`;
@@ -76,6 +73,12 @@ function Export({ query, close }) {
     <${SelectField} name="format" label="Format" options=${{ csv: "CSV (main fields)", json: "JSON (complete records)" }} />
     ${count > 0 && html`<p role="status">${counted(count, "record")} read so far</p>`}
   <//>`;
+}
+
+/** The table shows an object as BUCKET/KEY, but its filter takes only the key. @param {{ query: Record<string, string> }} props */
+function SplitResource({ query }) {
+  const [, bucket, key] = /^([^/]+)\/(.+)$/s.exec(query.key ?? "") ?? [];
+  return key && !query.bucket && html`<p><a href=${link("audit", "", { ...query, bucket, key })}>Search for ${visible(key)} in the bucket ${visible(bucket)}</a></p>`;
 }
 
 /** @param {{ query: Record<string, string>, isPaused: boolean, pause: () => void }} props */
@@ -106,7 +109,7 @@ function Records({ query, isPaused, pause }) {
     found.reload();
   };
   return html`<${LoadStatus} of=${found} />
-    ${found.data?.length === 0 && html`<${Empty} title="No audit records" icon="list"><p>${Object.keys(query).length ? "No records match the filters." : "Changes appear here as they happen."}</p><//>`}
+    ${found.data?.length === 0 && html`<${Empty} title="No audit records" icon="list"><p>${Object.keys(query).length ? "No records match the filters." : "Changes appear here as they happen."}</p><${SplitResource} query=${query} /><//>`}
     ${records.length > 0 &&
     html`<table class="list trail audit wrapping">
       <thead><tr><th>Time</th><th>User</th><th>Action</th><th>Resource</th></tr></thead>
@@ -117,7 +120,8 @@ function Records({ query, isPaused, pause }) {
 }
 
 /** @param {import("../app.js").PageProps} props */
-export function Page({ route: { query } }) {
+export function Page({ route }) {
+  const query = filtersOf(route.query);
   const [isPaused, setPaused] = useState(false);
   const [exports, setExports] = useState(false);
   return html`<${Head} title="Audit" about="Changes and denied requests, newest first. End a filter with * to match a prefix.">

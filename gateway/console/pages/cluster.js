@@ -2,8 +2,10 @@
 
 import { html } from "../vendor/htm-preact.js";
 import { presentNodes, readClusterStatus, readSummary } from "../lib/cluster.js";
+import { Findings } from "../lib/findings.js";
 import { bytes, counted, duration, number } from "../lib/format.js";
 import { Bar, Code, Failure, Head, Loading, Tag, useLoad, useRepeat } from "../lib/ui.js";
+import { listProblems } from "../overview/health.js";
 
 /** @typedef {import("../lib/cluster.js").Node} Node */
 /** @typedef {import("../lib/cluster.js").Group} Group */
@@ -100,15 +102,17 @@ function Own({ status, alone }) {
   </section>`;
 }
 
-/** @param {import("../app.js").PageProps} _props */
-export function Page(_props) {
+/** @param {import("../app.js").PageProps} props */
+export function Page({ session }) {
   const { data, error, reload } = useLoad(readClusterStatus, []);
   useRepeat(reload, 2000);
   const cluster = data?.cluster;
   const summary = useLoad(readSummary, []);
   useRepeat(summary.reload, 5000);
   const about = summary.data && `${summary.data.health.text} May fail: ${summary.data.tolerance.text}.`;
+  const problems = summary.data ? listProblems(summary.data, session.root, "cluster") : [];
   return html`<${Head} title="Cluster" about=${about} />
+    ${problems.length > 0 && html`<${Findings} title="Needs attention" findings=${problems} />`}
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
     ${cluster &&
     html`<${Nodes} cluster=${cluster} />

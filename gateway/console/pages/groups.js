@@ -5,7 +5,8 @@ import { ask, path } from "../lib/api.js";
 import { Confirm, Form } from "../lib/dialogs.js";
 import { Grants } from "../lib/grants.js";
 import { Icon } from "../lib/icons.js";
-import { AttachedPolicies, Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
+import { reduceAccess } from "../lib/own-access.js";
+import { AttachedPolicies, EditPermissions, Policies, givenIn, load, policiesOf } from "../lib/permissions.js";
 import { go, link } from "../lib/route.js";
 import { Empty, Failure, Field, Head, Loading, PanelHeader, Switch, Tag, tell, useLoad, useWork } from "../lib/ui.js";
 
@@ -33,6 +34,9 @@ function Create({ tenants, policies, close, reload }) {
 function GroupPanel({ group, users, policies, session, reload }) {
   const { name, tenant, members } = group;
   const given = givenIn(policies, tenant);
+  const holder = { kind: "group", name, tenant };
+  const ownMember = users.find((user) => user.isOwn && user.tenant === tenant && members.includes(user.name))?.name;
+  const isOwn = ownMember !== undefined;
   const isLocal = !name.includes(":");
   const candidates = users.filter((user) => user.tenant === tenant && user.may_manage && !user.groups.includes(name));
   const [dialog, setDialog] = useState("");
@@ -43,19 +47,21 @@ function GroupPanel({ group, users, policies, session, reload }) {
     closeDialog();
     await reload();
   };
-  const save = async (/** @type {Record<string, string>} */ fields) => {
-    await savePolicies(path`group=${name}&tenant=${tenant}`, given, group.policies, fields).finally(reload);
-    closeDialog();
-  };
-  const remove = async () => {
-    await change("DELETE", "");
-    tell(`Deleted group "${name}".`);
-    go(link("groups"));
-  };
+  const setEnabled = (/** @type {boolean} */ on) => run(() => reduceAccess(isOwn && !on, "Disable my group", () => change("POST", on ? "/enable" : "/disable")));
+  // The group's policies can deny.
+  const addMember = (/** @type {Record<string, string>} */ { user }) =>
+    reduceAccess(candidates.some((one) => one.isOwn && one.name === user), "Join the group", () => change("PUT", path`/members/${user}`));
+  const removeMember = (/** @type {string} */ user) => run(() => reduceAccess(user === ownMember, "Leave the group", () => change("DELETE", path`/members/${user}`)));
+  const remove = () =>
+    reduceAccess(isOwn, "Delete my group", async () => {
+      await change("DELETE", "");
+      tell(`Deleted group "${name}".`);
+      go(link("groups"));
+    });
   return html`<aside class="panel" aria-label=${name}>
     <${PanelHeader} title=${name} close=${() => go(link("groups"))} />
-    <${Switch} on=${group.enabled} disabled=${busy} label="Grant the group's permissions" change=${(/** @type {boolean} */ on) => run(() => change("POST", on ? "/enable" : "/disable"))} />
-    <${Grants} holder=${{ kind: "group", name, tenant }} policies=${group.policies} mayChange session=${session} reload=${reload} />
+    <${Switch} on=${group.enabled} disabled=${busy} label="Grant the group's permissions" change=${setEnabled} />
+    <${Grants} holder=${holder} policies=${group.policies} mayChange isOwn=${isOwn} session=${session} reload=${reload} />
     <section>
       <h3>Permissions</h3>
       <${AttachedPolicies} names=${group.policies} />
@@ -69,7 +75,7 @@ function GroupPanel({ group, users, policies, session, reload }) {
           (user) =>
             html`<li key=${user}>
               <a href=${link("users", "", { user, tenant })}>${user}</a>
-              ${isLocal && html`<button class="button" disabled=${busy} aria-label=${`Remove ${user}`} onClick=${() => run(() => change("DELETE", path`/members/${user}`))}>Remove</button>`}
+              ${isLocal && html`<button class="button" disabled=${busy} aria-label=${`Remove ${user}`} onClick=${() => removeMember(user)}>Remove</button>`}
             </li>`,
         )}
       </ul>
@@ -80,9 +86,9 @@ function GroupPanel({ group, users, policies, session, reload }) {
         ? html`<p class="soft">To delete the group, remove its members first.</p>`
         : html`<button class="button danger" onClick=${() => setDialog("remove")}><${Icon} name="trash" />Delete group</button>`}
     </section>
-    ${dialog === "policies" && html`<${Form} title=${`Permissions for ${name}`} action="Save" close=${closeDialog} send=${save}><${Policies} all=${given} chosen=${group.policies} /><//>`}
+    ${dialog === "policies" && html`<${EditPermissions} holder=${holder} offered=${given} attached=${group.policies} isOwn=${isOwn} close=${closeDialog} reload=${reload} />`}
     ${dialog === "member" &&
-    html`<${Form} title=${`Add a member to ${name}`} action="Add" close=${closeDialog} send=${(/** @type {Record<string, string>} */ { user }) => change("PUT", path`/members/${user}`)}>
+    html`<${Form} title=${`Add a member to ${name}`} action="Add" close=${closeDialog} send=${addMember}>
       <${Field} label="User"><select name="user" autofocus>${candidates.map((user) => html`<option key=${user.name} value=${user.name}>${user.name}${user.display_name && ` (${user.display_name})`}</option>`)}</select><//>
     <//>`}
     ${dialog === "remove" && html`<${Confirm} title=${`Delete group "${name}"?`} action="Delete" close=${closeDialog} work=${remove}><p>Users and policies are not deleted.</p><//>`}
@@ -100,7 +106,7 @@ export function Page({ route, session }) {
   const hasTenants = data !== undefined && data.tenants.length > 1;
   return html`<div class=${open ? "beside" : ""}>
     <${Head} title="Groups" about="The members of a group get the permissions of its policies.">
-      <button class="button primary" onClick=${() => setCreates(true)}><${Icon} name="plus" />Create group</button>
+      <button class="button primary" disabled=${!data} onClick=${() => setCreates(true)}><${Icon} name="plus" />Create group</button>
     <//>
     ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
     ${data?.groups.length === 0 && html`<${Empty} title="No groups yet" icon="group"><p>Use a group to give several users the same permissions.</p><//>`}

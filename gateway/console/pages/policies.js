@@ -1,15 +1,18 @@
-// The policy list, the policy editor and the access check.
+// The policy list and the policy editor.
+//
+// Elsewhere: the access check (`access-check`).
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
 import { Confirm, Dialog, Form } from "../lib/dialogs.js";
 import { Icon } from "../lib/icons.js";
+import { reduceAccess } from "../lib/own-access.js";
 import { go, link } from "../lib/route.js";
-import { Code, Failure, Field, Head, Loading, Tabs, Tag, Warning, tell, useLoad } from "../lib/ui.js";
+import { Code, Failure, Field, Head, LoadStatus, Loading, Tabs, Tag, Warning, tell, useLoad } from "../lib/ui.js";
+import { AccessCheck } from "./access-check.js";
 
 /** @typedef {import("./users.js").Policy} Policy */
 /** @typedef {import("../lib/api.js").Session} Session */
-/** @typedef {{ allowed: boolean, because: string, instead?: string }} Explained */
 
 const EXAMPLE = `{
   "Version": "2012-10-17",
@@ -30,6 +33,12 @@ function mayChange(policy, session) {
   return !policy.built_in && policy.may_give && (policy.tenant !== undefined || session.can.includes("minikv:ManageTenants"));
 }
 
+/** Whether a policy applies to the signed-in user. @param {Policy} policy */
+async function isOwn({ name, tenant }) {
+  const own = await ask("GET", "/admin/v1/whoami");
+  return own.policies.includes(name) && (tenant ?? own.tenant) === own.tenant;
+}
+
 /**
  * @param {{ policy: Policy | undefined, tenants: string[], session: Session, close: () => void, reload: () => void }} props `policy` is `undefined` for a new policy
  */
@@ -39,7 +48,9 @@ function Editor({ policy, tenants, session, close, reload }) {
   const stored = policy ? at(policy.name, policy.tenant ?? (session.can.includes("minikv:ManageTenants") ? "*" : undefined)) : "";
   const load = async () => (policy ? (await ask("GET", stored)).policy : EXAMPLE);
   const isOpen = !policy || mayChange(policy, session);
-  const { data, error } = useLoad(load, [policy?.name]);
+  const loaded = useLoad(load, [policy?.name]);
+  const { data } = loaded;
+  const [isEdited, setEdited] = useState(false);
   const [removes, setRemoves] = useState(false);
   const [isShared, setShared] = useState(policy !== undefined && policy.tenant === undefined);
   const send = async (/** @type {Record<string, string>} */ { name, tenant, text }) => {
@@ -49,25 +60,22 @@ function Editor({ policy, tenants, session, close, reload }) {
       const { policies } = await ask("GET", "/admin/v1/policies");
       if (policies.some((other) => other.name === name && (tenant === undefined || (other.tenant ?? "*") === tenant))) throw new Error(`A policy named "${name}" already exists.`);
     }
-    await ask("PUT", policy ? stored : at(name, tenant), text);
-    tell(`Saved policy "${policy?.name ?? name}".`);
-    reload();
-    close();
+    await reduceAccess(policy !== undefined && (await isOwn(policy)), "Change my policy", async () => {
+      await ask("PUT", policy ? stored : at(name, tenant), text);
+      tell(`Saved policy "${policy?.name ?? name}".`);
+      reload();
+      close();
+    });
   };
   const remove = async () => {
     if (policy) await ask("DELETE", stored);
     reload();
     close();
   };
-  if (removes && policy) {
-    return html`<${Confirm} title=${`Delete policy "${policy.name}"?`} action="Delete" close=${() => setRemoves(false)} work=${remove}>
-      <p>You must detach the policy from all users before you can delete it.</p>
-    <//>`;
-  }
   if (!isOpen) {
     return html`<${Dialog} title=${policy?.name ?? ""} close=${close} wide>
       <p class="soft">${policy?.built_in ? "Built-in policies cannot be edited." : "You cannot edit this policy because it applies to all tenants or grants permissions that you do not have."}</p>
-      ${error && html`<${Failure} error=${error} />`} ${data ? html`<${Code} text=${data} />` : !error && html`<${Loading} />`}
+      <${LoadStatus} of=${loaded} /> ${data && html`<${Code} text=${data} />`}
     <//>`;
   }
   return html`<${Form}
@@ -76,9 +84,10 @@ function Editor({ policy, tenants, session, close, reload }) {
     close=${close}
     send=${send}
     aside=${policy && html`<button type="button" class="button danger" onClick=${() => setRemoves(true)}><${Icon} name="trash" />Delete</button>`}
+    keep=${isEdited}
     wide
   >
-    ${error && html`<${Failure} error=${error} />`} ${!data && !error && html`<${Loading} />`}
+    <${LoadStatus} of=${loaded} />
     ${!policy && html`<${Field} label="Policy name"><input name="name" required pattern="[A-Za-z0-9_.@+\\-]+" maxlength="128" autofocus autocomplete="off" spellcheck=${false} /><//>`}
     ${!policy &&
     tenants.length > 0 &&
@@ -89,8 +98,12 @@ function Editor({ policy, tenants, session, close, reload }) {
       </select>
     <//>`}
     <${Warning}>${isShared && "Every tenant's administrator can read a policy for all tenants, including the bucket names in it."}<//>
-    ${data && html`<${Field} label="Policy document (IAM JSON)"><textarea name="text" rows="18" spellcheck=${false} defaultValue=${data}></textarea><//>`}
-  <//>`;
+    ${data && html`<${Field} label="Policy document (IAM JSON)"><textarea name="text" rows="18" spellcheck=${false} defaultValue=${data} onInput=${() => setEdited(true)}></textarea><//>`}
+  <//>
+  ${removes &&
+  html`<${Confirm} title=${`Delete policy "${policy?.name}"?`} action="Delete" close=${() => setRemoves(false)} work=${remove}>
+    <p>You must detach the policy from all users and groups before you can delete it.</p>
+  <//>`}`;
 }
 
 /** @param {{ session: Session }} props */
@@ -122,83 +135,6 @@ function List({ session }) {
     ${edited && html`<${Editor} policy=${edited === "new" ? undefined : edited} tenants=${data?.tenants ?? []} session=${session} close=${() => setEdited(undefined)} reload=${reload} />`}`;
 }
 
-// ---- access check ----
-
-/** @type {[string, string][]} */
-const QUESTIONS = [
-  ["s3:GetObject", "read"],
-  ["s3:PutObject", "write"],
-  ["s3:DeleteObject", "delete"],
-];
-/** The maximum number of concurrent requests. */
-const AT_ONCE = 6;
-
-/**
- * @param {string} action
- * @param {string} resource
- * @returns {Promise<{ name: string, tenant: string, said: Explained }[]>} anonymous users first, then allowed users, then denied users
- */
-async function whoMay(action, resource) {
-  /** @type {{ users: import("./users.js").User[] }} */
-  const { users } = await ask("GET", "/admin/v1/users");
-  const about = path`action=${action}&resource=${resource}`;
-  const asked = [
-    { name: "Anonymous users", tenant: "", query: "anyone=true" },
-    ...users.map(({ name, tenant }) => ({ name, tenant, query: path`user=${name}&tenant=${tenant}` })),
-  ];
-  /** @type {{ name: string, tenant: string, said: Explained }[]} */
-  const answers = [];
-  let next = 0;
-  const worker = async () => {
-    while (next < asked.length) {
-      const { query, ...who } = asked[next++];
-      answers.push({ ...who, said: await ask("GET", `/admin/v1/explain?${about}&${query}`) });
-    }
-  };
-  await Promise.all(Array.from({ length: AT_ONCE }, worker));
-  const rank = (/** @type {{ tenant: string, said: Explained }} */ { tenant, said }) => (tenant === "" ? 0 : said.allowed ? 1 : 2);
-  return answers.sort((one, other) => rank(one) - rank(other) || one.name.localeCompare(other.name));
-}
-
-/** @param {{ action: string, resource: string }} props */
-function Answers({ action, resource }) {
-  const { data, error, reload } = useLoad(() => whoMay(action, resource), [action, resource]);
-  if (error) return html`<${Failure} error=${error} retry=${reload} />`;
-  if (!data) return html`<${Loading} />`;
-  return html`<table class="list answers stacked">
-    <thead><tr><th>User</th><th>Access</th><th>Reason</th></tr></thead>
-    <tbody>
-      ${data.map(
-        ({ name, tenant, said }) =>
-          html`<tr key=${`${tenant}/${name}`}>
-            <th scope="row">${name}</th>
-            <td><${Tag} text=${said.allowed ? "Allowed" : "Denied"} kind=${said.allowed ? "good" : ""} /></td>
-            <td class="soft">${said.because}</td>
-          </tr>`,
-      )}
-    </tbody>
-  </table>`;
-}
-
-/** @param {{ query: Record<string, string> }} props */
-function Who({ query }) {
-  const { resource = "", action = "s3:GetObject" } = query;
-  const send = (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const fields = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    go(link("policies", "", { show: "who", action: String(fields.get("action")), resource: String(fields.get("resource")).trim() }));
-  };
-  return html`<form class="question" onSubmit=${send} key=${resource + action}>
-      <span>Who can</span>
-      <select name="action" aria-label="Action" defaultValue=${action}>
-        ${QUESTIONS.map(([name, words]) => html`<option key=${name} value=${name} selected=${name === action}>${words}</option>`)}
-      </select>
-      <input name="resource" aria-label="Object" placeholder="bucket/object" defaultValue=${resource} required pattern="[^/]+/.+" title="bucket/object" autocomplete="off" spellcheck=${false} />
-      <button class="button primary">Check</button>
-    </form>
-    ${resource ? html`<${Answers} action=${action} resource=${resource} />` : html`<p class="soft">Shows how a request would be evaluated now. The root user and the bucket owner have full access.</p>`}`;
-}
-
 /** @param {import("../app.js").PageProps} props */
 export function Page({ route, session }) {
   const open = route.query.show ?? "all";
@@ -206,5 +142,5 @@ export function Page({ route, session }) {
   if (session.can.includes("minikv:ManageUsers")) tabs.push(["who", "Check access"]);
   return html`<${Head} title="Policies" about="A policy grants permissions to the users it is attached to. Requests are denied by default." />
     <${Tabs} label="Policies" tabs=${tabs} open=${open} choose=${(/** @type {string} */ show) => go(link("policies", "", { show: show === "all" ? "" : show }))} />
-    <div role="tabpanel">${open === "who" ? html`<${Who} query=${route.query} />` : html`<${List} session=${session} />`}</div>`;
+    <div role="tabpanel">${open === "who" ? html`<${AccessCheck} query=${route.query} session=${session} />` : html`<${List} session=${session} />`}</div>`;
 }

@@ -7,7 +7,8 @@ import { exactTime } from "../lib/format.js";
 import { GrantFields, Grants, setGrant } from "../lib/grants.js";
 import { Icon } from "../lib/icons.js";
 import { Keys, NewKey, Secret } from "../lib/keys.js";
-import { AttachedPolicies, Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
+import { reduceAccess } from "../lib/own-access.js";
+import { AttachedPolicies, EditPermissions, Policies, givenIn, load, policiesOf } from "../lib/permissions.js";
 import { go, link } from "../lib/route.js";
 import { SuspensionTag } from "../lib/suspension.js";
 import { Empty, Failure, Field, Head, Loading, PanelHeader, Switch, Tag, tell, tellError, useLoad, useWork } from "../lib/ui.js";
@@ -50,7 +51,8 @@ function Create({ tenants, policies, session, close, done }) {
     await ask("POST", "/admin/v1/users", { name, tenant, policies: policiesOf(fields) });
     const bucket = fields.bucket?.trim();
     if (bucket) await setGrant({ kind: "user", name, tenant: of }, bucket, fields.level).catch((error) => tellError(`Created user "${name}", but could not grant the bucket: ${error.message}`));
-    done(fields.key ? await ask("POST", "/admin/v1/access-keys", { user: name, tenant }) : undefined);
+    const withoutKey = (/** @type {Error} */ error) => tellError(`Created user "${name}", but could not create an access key: ${error.message}`);
+    done(fields.key ? await ask("POST", "/admin/v1/access-keys", { user: name, tenant }).catch(withoutKey) : undefined);
   };
   return html`<${Form} title="Create user" action="Create" close=${close} send=${send}>
     <${Field} label="User name"><input name="name" required pattern="[A-Za-z0-9_.@+\\-]+" maxlength="128" autofocus autocomplete="off" spellcheck=${false} autocapitalize="none" /><//>
@@ -66,6 +68,7 @@ function Create({ tenants, policies, session, close, done }) {
  */
 function UserPanel({ user, policies, session, close, reload, show }) {
   const { name, tenant, may_manage: mayChange } = user;
+  const holder = { kind: "user", name, tenant };
   const given = givenIn(policies, tenant);
   const keys = useLoad(() => ask("GET", path`/admin/v1/access-keys?user=${name}&tenant=${tenant}`), [name, tenant]);
   const [dialog, setDialog] = useState("");
@@ -73,16 +76,8 @@ function UserPanel({ user, policies, session, close, reload, show }) {
   const both = async () => {
     await Promise.all([keys.reload(), reload()]);
   };
-  const turn = (/** @type {boolean} */ on, setting = "") =>
-    run(async () => {
-      await ask("POST", `${path`/admin/v1/users/${name}`}${setting}/${on ? "enable" : "disable"}${path`?tenant=${tenant}`}`);
-      await reload();
-    });
-  const give = async (/** @type {Record<string, string>} */ fields) => {
-    await savePolicies(path`user=${name}&tenant=${tenant}`, given, user.policies, fields);
-    setDialog("");
-    await reload();
-  };
+  const turn = (/** @type {boolean} */ on, setting = "") => ask("POST", `${path`/admin/v1/users/${name}`}${setting}/${on ? "enable" : "disable"}${path`?tenant=${tenant}`}`);
+  const setEnabled = (/** @type {boolean} */ on) => run(() => reduceAccess(Boolean(user.isOwn) && !on, "Disable my user", () => turn(on).then(reload)));
   const created = (/** @type {Made} */ key) => {
     setDialog("");
     show(key);
@@ -96,8 +91,8 @@ function UserPanel({ user, policies, session, close, reload, show }) {
   };
   return html`<aside class="panel" aria-label=${name}>
     <${PanelHeader} title=${name} close=${close} />
-    ${mayChange ? html`<${Switch} on=${user.enabled} disabled=${busy} label="Allow sign-in and API requests" change=${turn} />` : html`<p class="soft">You cannot modify ${name} because this user has permissions that you do not have.</p>`}
-    <${Grants} holder=${{ kind: "user", name, tenant }} policies=${user.policies} mayChange=${mayChange} session=${session} reload=${reload} />
+    ${mayChange ? html`<${Switch} on=${user.enabled} disabled=${busy} label="Allow sign-in and API requests" change=${setEnabled} />` : html`<p class="soft">You cannot modify ${name} because this user has permissions that you do not have.</p>`}
+    <${Grants} holder=${holder} policies=${user.policies} mayChange=${mayChange} isOwn=${user.isOwn} session=${session} reload=${reload} />
     <section>
       <h3>Permissions</h3>
       <${AttachedPolicies} names=${user.policies} />
@@ -111,7 +106,7 @@ function UserPanel({ user, policies, session, close, reload, show }) {
     ${name.includes(":") && html`<${Sessions} user=${user} />`}
     <section>
       <h3>Access keys</h3>
-      ${mayChange && html`<${Switch} on=${user.self_service_keys} disabled=${busy} label="Let the user manage their own keys" change=${(/** @type {boolean} */ on) => turn(on, "/self-service")} />`}
+      ${mayChange && html`<${Switch} on=${user.self_service_keys} disabled=${busy} label="Let the user manage their own keys" change=${(/** @type {boolean} */ on) => run(() => turn(on, "/self-service").then(reload))} />`}
       ${keys.error && html`<${Failure} error=${keys.error} retry=${keys.reload} />`} ${!keys.data && !keys.error && html`<${Loading} />`}
       ${keys.data && html`<${Keys} keys=${keys.data.access_keys} mayChange=${mayChange} reload=${both} session=${session} show=${show} />`}
       ${mayChange && html`<button class="button" onClick=${() => setDialog("key")}><${Icon} name="plus" />Create access key</button>`}
@@ -119,10 +114,11 @@ function UserPanel({ user, policies, session, close, reload, show }) {
     ${mayChange && html`<section><button class="button danger" onClick=${() => setDialog("remove")}><${Icon} name="trash" />Delete user</button></section>`}
     ${dialog === "key" && html`<${NewKey} user=${user} close=${() => setDialog("")} done=${created} />`}
     ${dialog === "policies" &&
-    html`<${Form} title=${`Permissions for ${name}`} action="Save" close=${() => setDialog("")} send=${give}><${Policies} all=${given} chosen=${user.policies} /><//>`}
+    html`<${EditPermissions} holder=${holder} offered=${given} attached=${user.policies} isOwn=${user.isOwn} close=${() => setDialog("")} reload=${reload} />`}
     ${dialog === "remove" &&
     html`<${Confirm} title=${`Delete user "${name}"?`} action="Delete" close=${() => setDialog("")} work=${remove}>
       <p>The user's access keys stop working immediately. Buckets and objects are not deleted.</p>
+      ${user.isOwn && html`<p><b>You are signed in as this user.</b> You will lose all access.</p>`}
       ${name.includes(":") && html`<p>The user can sign in again through the identity provider. To prevent that, disable the user instead.</p>`}
     <//>`}
   </aside>`;
@@ -136,7 +132,7 @@ export function Page({ route, session }) {
   const { user: name, tenant } = route.query;
   const open = data?.users.find((user) => user.name === name && user.tenant === tenant);
   const hasTenants = data !== undefined && data.tenants.length > 1;
-  const create = html`<button class="button primary" onClick=${() => setCreates(true)}><${Icon} name="plus" />Create user</button>`;
+  const create = html`<button class="button primary" disabled=${!data} onClick=${() => setCreates(true)}><${Icon} name="plus" />Create user</button>`;
   const created = (/** @type {Made | undefined} */ key) => {
     setCreates(false);
     setMade(key);

@@ -12,7 +12,7 @@ import { extname } from "node:path";
 import { createInterface } from "node:readline";
 
 export const scratch = mkdtempSync(`${tmpdir()}/minikv-console.`);
-const children = [];
+export const children = [];
 process.on("exit", () => {
   for (const child of children) child.kill("SIGKILL");
   rmSync(scratch, { recursive: true, force: true, maxRetries: 10 });
