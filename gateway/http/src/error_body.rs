@@ -9,6 +9,12 @@ pub struct Why {
     pub code: String,
     /// Human-readable description of what failed and what to do.
     pub message: String,
+    /// Set if `message` ends with advice for the command line: a finer classification than `code`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// Set with `kind`: `message` without that advice.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// The command, header or parameter that fixes the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
