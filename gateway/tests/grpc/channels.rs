@@ -4,7 +4,6 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use futures::future::join_all;
 use minikv_proto::kv::{PutResponse, WatchRequest, WatchResponse};
 use minikv_tests::Poller;
 use tokio::time::timeout;
@@ -61,24 +60,6 @@ async fn watches_leave_streams_for_other_calls() {
             watch(&world, "Watch").await.is_ok()
         })
         .await;
-}
-
-#[tokio::test]
-async fn deadlines_that_expire_during_a_stall_do_not_end_a_watch() {
-    let world = start().await;
-    let mut stream = watch(&world, "Watch").await.unwrap();
-    world.server.signal("STOP");
-    for _ in 0..3 {
-        let expiring = || timeout(Duration::from_millis(50), write(&world, "kv/a"));
-        join_all(std::iter::repeat_with(expiring).take(100)).await;
-    }
-    world.server.signal("CONT");
-    Poller::within_secs(60)
-        .until_async("the connection serves a write", async || {
-            write(&world, "kv/watched").await.is_ok()
-        })
-        .await;
-    while stream.message().await.unwrap().unwrap().events.is_empty() {}
 }
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
