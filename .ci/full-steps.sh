@@ -376,6 +376,12 @@ step_site_failures() { with_clients python compat-tests/other_stores/replication
 step minio-permissions foreground 3 more-tools
 step_minio_permissions() { with_clients python -m other_stores.permissions.run "$minikv"; }
 
+step minio-events foreground 3 more-tools
+step_minio_events() {
+  with_clients python -m other_stores.events.run "$minikv" --operations 2000
+  with_clients python -m other_stores.events.mc "$minikv"
+}
+
 step minio-variations foreground 3 more-tools
 step_minio_variations() { with_clients python -m s3_api.variations.run "$minikv"; }
 

@@ -59,7 +59,7 @@ step_lint() {
     compat-tests/deployment/containers/minio-setups.sh compat-tests/deployment/release_files/{contents,workflow}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench
   PYTHONPATH='' with_clients mypy --cache-dir "$cache/mypy/tests" --strict bench/{,shared/}*.py compat-tests/deployment/helm compat-tests/faults/{accidents,distance} \
-    compat-tests/{integrations,interfaces/manual,other_stores/model,other_stores/moving,other_stores/permissions,s3_api/variations} \
+    compat-tests/{integrations,interfaces/manual,other_stores/events,other_stores/model,other_stores/moving,other_stores/permissions,s3_api/variations} \
     compat-tests/{,clients/,clients/tensorstore/,other_stores/replication/}*.py compat-tests/other_stores/migration/{garage_and_seaweedfs,object_history,source_changes}.py
   with_clients mypy --cache-dir "$cache/mypy/releases" --strict packaging/sbom.py compat-tests/deployment/release_files/host_system.py
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources

@@ -33,6 +33,7 @@ cors = [{ origins = ["https://app.example"], methods = ["GET"] }]
 lifecycle = [
   { prefix = "tmp/", larger-than = "1KiB", expire-days = 3 },
   { expire-date = 2099-01-31, noncurrent-days = 5, keep-noncurrent = 2, abort-upload-days = 7 },
+  { prefix = "tmp/", expire-days = 9, expire-all-versions = true, purge-deleted-days = 4, keep-noncurrent = 3 },
 ]
 
 [[buckets]]
@@ -78,6 +79,8 @@ fn declared_settings_take_effect_and_an_export_reproduces_them() {
         (&app, "/demo?encryption", "AES256"),
         (&app, "/demo?lifecycle", "<ObjectSizeGreaterThan>1024<"),
         (&app, "/demo?lifecycle", "<NewerNoncurrentVersions>2<"),
+        (&app, "/demo?lifecycle", "<ExpiredObjectAllVersions>true<"),
+        (&app, "/demo?lifecycle", "<DelMarkerExpiration><Days>4<"),
         (&root, "/vault?object-lock", "<Days>9<"),
         (&root, "/demo?versioning", "Enabled"),
     ] {

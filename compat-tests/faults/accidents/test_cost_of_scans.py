@@ -166,7 +166,7 @@ def ranges_of_unequal_parts_are_read_correctly(lab: Lab) -> None:
     whole = b"".join(parts.values())
     for codec, headers in ("off", None), ("off", ENCRYPTED), ("lz4", None), ("zstd", ENCRYPTED):
         url, offset = multipart(node, "replaced", parts, codec, headers), 0
-        for number, part in parts.items():
+        for number, part in enumerate(parts.values(), 1):
             reader = dice.choice([node, gateway])
             response = reader.require("GET", f"{url}?partNumber={number}")
             assert response.body == part and response.headers["content-range"].startswith(f"bytes {offset}-"), (codec, number)
@@ -174,4 +174,4 @@ def ranges_of_unequal_parts_are_read_correctly(lab: Lab) -> None:
                 response = reader.require("GET", url, headers={"range": f"bytes={first}-{first + length - 1}"})
                 assert response.body == whole[first : first + length], (codec, first, length)
             offset += len(part)
-        assert [node.request("GET", f"{url}?partNumber={number}").status for number in (0, 1, 4, 100)] == [400, 416, 416, 416]
+        assert [node.request("GET", f"{url}?partNumber={number}").status for number in (0, len(parts) + 1, 99)] == [400, 416, 416]

@@ -31,6 +31,7 @@ from .standby import Standby
 ATTEMPTS, IDLE_SECONDS, BATCH_KEYS, MAX_GET_KEYS = 5, 12, 100, 1000
 # The writes of each client before and after a restart. They go through all nodes.
 MIN_WRITES = 6
+RULE_OF_VERSION_20 = b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><DelMarkerExpiration><Days>9</Days></DelMarkerExpiration></Rule></LifecycleConfiguration>"
 
 
 class Clients:
@@ -156,8 +157,12 @@ def upgrade_nodes(lab: Lab, clients: Clients, binary: str, after_restart: Callab
 def finalize(clients: Clients) -> None:
     """`cluster upgrade` must also succeed if both releases have the same cluster version."""
     first = clients.nodes[0]
+    if first.report("status")["cluster_version"]["current"] < 20:
+        refused = first.request("PUT", "/data?lifecycle", RULE_OF_VERSION_20)
+        assert refused.status == 400 and b"cluster upgrade" in refused.body, f"a rule that 0.6 would misread: {refused.status} {refused.body!r}"
     with clients.running():
         first.insist("cluster", "upgrade")
+    first.require("PUT", "/data?lifecycle", RULE_OF_VERSION_20)
     for through in range(len(clients.nodes)):
         clients.check_all(through)
     until("every replica is complete", partial(is_whole, first), interval=1)

@@ -27,6 +27,7 @@
 //!   version 20  moves from MinIO
 //!                receipts; renewals in transactions; sequences of writes
 //!                shared checks, reservations and positions of transactions (`txn_order`)
+//!                MinIO's lifecycle actions (`Expire.ends_history`, `Expire.under_marker`)
 //! ```
 //! This build may write everything up to version 19 from its start, because every store migrates to
 //! that version (`node::migration`).
@@ -40,6 +41,7 @@ use minikv_proto::{entry as wire, row};
 use minikv_storage::engine::{EngineError, View};
 
 use super::entry::Body;
+use super::lifecycle::is_of_history;
 use super::write_set::decode;
 use super::{keys, read, receipts};
 
@@ -78,6 +80,8 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
             ClusterVersion(ClusterVersion::NEWEST.0 + 1)
         }
         Body::AgeReceipts(_) => ClusterVersion::V20,
+        Body::Expire(expire) if is_of_history(expire) => ClusterVersion::V20,
+        Body::ExpireBatch(batch) if batch.items.iter().any(is_of_history) => ClusterVersion::V20,
         Body::Commit(commit) if commit.receipt.is_some() => ClusterVersion::V20,
         Body::Transact(wire::Transact { part: Some(part) })
         | Body::Prepare(wire::Prepare {

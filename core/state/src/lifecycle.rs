@@ -9,16 +9,18 @@
 //! ```
 //! Always true:
 //! * A write that is applied first wins. Nothing happens if another version has become the newest,
-//!   the tags have changed, a noncurrent version has become the newest, or the upload's parts have
-//!   become an object.
+//!   the tags have changed, a noncurrent version has become the newest or is no longer under the
+//!   given marker, or the upload's parts have become an object.
 //! * Nothing happens either if the bucket state, which includes the lifecycle rules, has changed
 //!   since the entry was planned.
 //! * Expiry is idempotent: a second entry finds a different version or none.
 //!
 //! Elsewhere: what is due (`types::lifecycle`), the scan for it (`leader::lifecycle`).
 
+use bytes::Bytes;
 use minikv_base::ids::VersionId;
 use minikv_base::types::content::{Malformed, upload_name};
+use minikv_base::types::lifecycle::ENDS_HISTORY;
 use minikv_base::types::{Deleted, Refusal};
 use minikv_proto::entry::{self as wire, expire::What};
 use minikv_proto::row;
@@ -41,6 +43,11 @@ pub fn fits_batch(expire: &wire::Expire) -> bool {
     expire.newer == 0 && !matches!(expire.what, Some(What::Upload(_)))
 }
 
+/// Whether an expiration is a step in deleting all versions of a key.
+pub fn is_of_history(expire: &wire::Expire) -> bool {
+    expire.ends_history || expire.under_marker != 0
+}
+
 impl ApplyContext<'_> {
     pub(crate) fn expire_batch(&mut self, batch: &wire::ExpireBatch) -> Result<Done, Stop> {
         if batch.items.len() > MAX_EXPIRED || !batch.items.iter().all(fits_batch) {
@@ -58,7 +65,7 @@ impl ApplyContext<'_> {
         let write_target = self.write_target(expire.target.as_ref())?;
         let what = expire.what.as_ref().ok_or(Malformed("nothing to expire"))?;
         let deleted = match what {
-            What::Newest(seq) => self.expire_newest(&write_target, *seq, expire.tags_crc64)?,
+            What::Newest(seq) => self.expire_newest(&write_target, *seq, expire)?,
             What::Noncurrent(seq) => self.expire_noncurrent(&write_target, *seq, expire)?,
             What::LoneMarker(seq) => self.expire_lone_marker(&write_target, *seq)?,
             What::Upload(name) => self.expire_upload(&write_target, name)?,
@@ -70,14 +77,25 @@ impl ApplyContext<'_> {
         &mut self,
         write_target: &WriteTarget,
         seq: u64,
-        tags: u64,
+        expire: &wire::Expire,
     ) -> Result<Deleted, Stop> {
         let current = self.current(write_target)?;
-        let is_it = |v: &row::Version| v.seq == seq && !v.delete_marker && crc64(&v.tags) == tags;
+        let is_it = |v: &row::Version| {
+            v.seq == seq && !v.delete_marker && crc64(&v.tags) == expire.tags_crc64
+        };
         if !current.version.as_ref().is_some_and(is_it) {
             return Ok(Deleted::default());
         }
-        let marker = self.delete_key(write_target, current)?;
+        let marker = if expire.ends_history && write_target.versioning != row::Versioning::Off {
+            let marker = row::Version {
+                meta: Bytes::from_static(ENDS_HISTORY),
+                ..self.delete_marker(write_target, &current)?
+            };
+            self.install(write_target, current, marker.clone(), 0)?;
+            Some(marker)
+        } else {
+            self.delete_key(write_target, current)?
+        };
         Ok(Deleted {
             marker: marker
                 .as_ref()
@@ -104,7 +122,9 @@ impl ApplyContext<'_> {
         let Some(gone) = self.ledger.row::<row::Version>(&key)? else {
             return Ok(Deleted::default());
         };
+        let newest = current.version.as_ref().map_or(0, |newest| newest.seq);
         if crc64(&gone.tags) != expire.tags_crc64
+            || ![0, newest].contains(&expire.under_marker)
             || !self.has_newer(write_target, seq, expire.newer)?
         {
             return Ok(Deleted::default());

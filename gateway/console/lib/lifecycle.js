@@ -19,7 +19,8 @@ const RULE = {
     Status: "string",
     Prefix: "string",
     Filter: { fields: { ...CONDITIONS, Tag: TAG, And: { fields: { ...CONDITIONS, Tags: { element: "Tag", of: TAG } } } } },
-    Expiration: { fields: { Days: "integer", Date: "string", ExpiredObjectDeleteMarker: "boolean" } },
+    Expiration: { fields: { Days: "integer", Date: "string", ExpiredObjectDeleteMarker: "boolean", ExpiredObjectAllVersions: "boolean" } },
+    DelMarkerExpiration: { fields: { Days: "integer" } },
     NoncurrentVersionExpiration: { fields: { NoncurrentDays: "integer", NewerNoncurrentVersions: "integer" } },
     AbortIncompleteMultipartUpload: { fields: { DaysAfterInitiation: "integer" } },
     // Valid in S3. The server responds that it does not support them.
@@ -41,6 +42,7 @@ const CONFIGURATION = { fields: { Rules: { element: "Rule", of: RULE } } };
  * @property {any} [Filter]
  * @property {string} [Prefix]
  * @property {any} [Expiration]
+ * @property {any} [DelMarkerExpiration]
  * @property {any} [NoncurrentVersionExpiration]
  * @property {any} [AbortIncompleteMultipartUpload]
  */
@@ -133,11 +135,13 @@ function count(amount, unit) {
 export function summary(rule) {
   const actions = [];
   const { Expiration: current, NoncurrentVersionExpiration: older, AbortIncompleteMultipartUpload: uploads } = rule;
-  if (current?.Days) actions.push(`objects are deleted after ${count(current.Days, "day")}`);
+  if (current?.Days) actions.push(`objects${current.ExpiredObjectAllVersions ? " and all their versions" : ""} are deleted after ${count(current.Days, "day")}`);
   if (current?.Date) actions.push(`objects are deleted starting on ${current.Date.slice(0, 10)}`);
   if (current?.ExpiredObjectDeleteMarker) actions.push("expired delete markers are removed");
+  if (rule.DelMarkerExpiration?.Days) actions.push(`all versions of deleted objects are removed after ${count(rule.DelMarkerExpiration.Days, "day")}`);
   const kept = older?.NewerNoncurrentVersions ? ` (except the newest ${older.NewerNoncurrentVersions})` : "";
   if (older?.NoncurrentDays) actions.push(`noncurrent versions${kept} are deleted after ${count(older.NoncurrentDays, "day")}`);
+  else if (kept) actions.push(`noncurrent versions${kept} are deleted`);
   if (uploads?.DaysAfterInitiation) actions.push(`incomplete multipart uploads are aborted after ${count(uploads.DaysAfterInitiation, "day")}`);
   const scope = filters(rule).join(" and ");
   return `${scope ? `With ${scope}` : "Whole bucket"}: ${actions.join(", ") || "no action"}.`;

@@ -49,7 +49,7 @@ function withFields(stored, fields) {
   if (changed("days", "date", "markers")) {
     const chosen = [days && { Days: Number(days) }, date && { Date: `${date}T00:00:00Z` }, markers && { ExpiredObjectDeleteMarker: true }].filter(Boolean);
     if (chosen.length > 1) throw new Error("Choose only one: delete objects after some days, delete them from a date, or remove expired delete markers.");
-    rule.Expiration = chosen[0];
+    rule.Expiration = days && stored.Expiration?.Days ? { ...stored.Expiration, Days: Number(days) } : chosen[0];
   }
   if (changed("noncurrent", "keep")) {
     if (keep && !noncurrent && (before.noncurrent || !before.keep)) throw new Error("Enter the days after which noncurrent versions are deleted, or clear the number to keep.");
@@ -57,7 +57,7 @@ function withFields(stored, fields) {
     rule.NoncurrentVersionExpiration = noncurrent || keep ? { NoncurrentDays: optional(noncurrent), NewerNoncurrentVersions: optional(keep) } : undefined;
   }
   if (changed("uploads")) rule.AbortIncompleteMultipartUpload = uploads ? { DaysAfterInitiation: Number(uploads) } : undefined;
-  if (!rule.Expiration && !rule.NoncurrentVersionExpiration && !rule.AbortIncompleteMultipartUpload) throw new Error("Enter a number of days for at least one action.");
+  if (!rule.Expiration && !rule.DelMarkerExpiration && !rule.NoncurrentVersionExpiration && !rule.AbortIncompleteMultipartUpload) throw new Error("Enter a number of days for at least one action.");
   return rule;
 }
 

@@ -264,6 +264,12 @@ pub struct DeclaredLifecycleRule {
     #[serde(deserialize_with = "values::time")]
     pub expire_date: Option<String>,
     pub expire_delete_markers: Option<bool>,
+    /// Whether `expire-days` also deletes the object's older versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expire_all_versions: Option<bool>,
+    /// Deletes all versions of a key this many days after it was deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purge_deleted_days: Option<u32>,
     pub noncurrent_days: Option<u32>,
     pub keep_noncurrent: Option<u32>,
     pub abort_upload_days: Option<u32>,
@@ -278,7 +284,12 @@ impl DeclaredLifecycleRule {
             tags: stored.filter.tags.into_iter().collect(),
             larger_than: stored.filter.larger_than,
             smaller_than: stored.filter.smaller_than,
-            noncurrent_days: stored.noncurrent.map(|action| action.days),
+            noncurrent_days: stored
+                .noncurrent
+                .map(|action| action.days)
+                .filter(|days| *days > 0),
+            expire_all_versions: stored.all_versions,
+            purge_deleted_days: stored.marker_days,
             keep_noncurrent: stored
                 .noncurrent
                 .map(|action| action.keep)
@@ -306,8 +317,8 @@ impl DeclaredLifecycleRule {
         if expirations > 1 {
             return Err("a lifecycle rule can have only one of expire-days, expire-date and expire-delete-markers".to_owned());
         }
-        if self.keep_noncurrent.is_some() && self.noncurrent_days.is_none() {
-            return Err("keep-noncurrent requires noncurrent-days".to_owned());
+        if self.expire_all_versions == Some(true) && self.expire_days.is_none() {
+            return Err("expire-all-versions requires expire-days".to_owned());
         }
         if self.tags.contains_key("") {
             return Err("a tag key cannot be empty".to_owned());
@@ -354,10 +365,15 @@ impl DeclaredLifecycleRule {
                 date_ms: date.transpose()?.map(u64::cast_signed),
                 marker: self.expire_delete_markers,
             }),
-            noncurrent: self.noncurrent_days.map(|_| DraftNoncurrent {
-                days: signed(self.noncurrent_days),
-                keep: signed(self.keep_noncurrent),
-            }),
+            all_versions: self.expire_all_versions,
+            marker_days: signed(self.purge_deleted_days),
+            noncurrent: self
+                .noncurrent_days
+                .or(self.keep_noncurrent)
+                .map(|_| DraftNoncurrent {
+                    days: signed(self.noncurrent_days),
+                    keep: signed(self.keep_noncurrent),
+                }),
             abort: self.abort_upload_days.map(|_| DraftAbort {
                 days: signed(self.abort_upload_days),
             }),

@@ -1,5 +1,6 @@
 //! Translates the XML of lifecycle rules.
 
+use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use minikv_model::object::etag::hex;
 use minikv_model::object::lifecycle::check::{
@@ -22,6 +23,35 @@ use super::xml::Document;
 const MINIMUM: &str = "x-amz-transition-default-minimum-object-size";
 const ALL_CLASSES: &str = "all_storage_classes_128K";
 const BY_CLASS: &str = "varies_by_storage_class";
+const ALL_VERSIONS: &str = "ExpiredObjectAllVersions";
+const MARKER_EXPIRATION: &str = "DelMarkerExpiration";
+
+/// The document to pass to s3s, which does not support MinIO's actions.
+pub(crate) fn for_s3s(xml: &[u8]) -> Bytes {
+    request_xml::without(&request_xml::without(xml, ALL_VERSIONS), MARKER_EXPIRATION)
+}
+
+/// The rules that s3s has parsed from `xml`, with the actions that `for_s3s` has removed.
+fn drafts(parsed: BucketLifecycleConfiguration, xml: &[u8]) -> Result<Vec<Draft>, WireError> {
+    let mut drafts: Vec<_> = parsed.rules.into_iter().map(draft).collect();
+    request_xml::read(xml, |document| {
+        if document.count_descendants(ALL_VERSIONS) + document.count_descendants(MARKER_EXPIRATION)
+            > 0
+        {
+            request_xml::check_strictly(xml)?;
+        }
+        for (draft, rule) in drafts.iter_mut().zip(document.all("Rule")) {
+            let value = |action: &'static str, name: &'static str| {
+                Some(rule.all(action).next()?.all(name).next()?.value.as_str())
+            };
+            draft.all_versions = value("Expiration", ALL_VERSIONS).map(|flag| flag == "true");
+            let days = value(MARKER_EXPIRATION, "Days").map(str::parse::<i32>);
+            draft.marker_days = days.transpose().map_err(|_| WireError::malformed_xml())?;
+        }
+        Ok(())
+    })?;
+    Ok(drafts)
+}
 
 impl From<LifecycleError> for WireError {
     fn from(error: LifecycleError) -> WireError {
@@ -53,8 +83,7 @@ pub(crate) async fn put_bucket_lifecycle_configuration(
     };
     let document = input.lifecycle_configuration;
     let document = document.ok_or_else(WireError::malformed_xml)?;
-    let drafts = document.rules.into_iter().map(draft).collect();
-    let rules = check(drafts, varies, new_rule_id)?;
+    let rules = check(drafts(document, &call.document)?, varies, new_rule_id)?;
     let bucket = headers::bucket(call, input.bucket);
     ops::put_bucket_lifecycle(ctx, &call.caller, &bucket, Some(&rules)).await?;
     let mut out = HeaderMap::with_capacity(1);
@@ -104,11 +133,11 @@ pub(crate) async fn delete_bucket_lifecycle(
 }
 
 /// The rules that a bucket would get from this document. `None` if they would be rejected.
-pub fn parse_lifecycle(xml: bytes::Bytes) -> Option<Lifecycle> {
+pub fn parse_lifecycle(xml: Bytes) -> Option<Lifecycle> {
     let xml = request_xml::plain(xml).ok()?;
-    let document = BucketLifecycleConfiguration::deserialize(&mut Deserializer::new(&xml)).ok()?;
-    let drafts = document.rules.into_iter().map(draft).collect();
-    check(drafts, false, new_rule_id).ok()
+    let document =
+        BucketLifecycleConfiguration::deserialize(&mut Deserializer::new(&for_s3s(&xml))).ok()?;
+    check(drafts(document, &xml).ok()?, false, new_rule_id).ok()
 }
 
 fn new_rule_id() -> String {
@@ -157,6 +186,7 @@ fn draft(rule: LifecycleRule) -> Draft {
         noncurrent_transitions: rule
             .noncurrent_version_transitions
             .is_some_and(|list| !list.is_empty()),
+        ..Draft::default()
     }
 }
 
@@ -182,18 +212,30 @@ fn show(document: &mut Document, rule: &BucketLifecycleRule) {
     }
     document.element("Status", if rule.enabled { "Enabled" } else { "Disabled" });
     if let Some(expiration) = &rule.expiration {
-        document.inside("Expiration", |inner| match expiration {
-            lifecycle::Expiration::Days(days) => inner.number("Days", u64::from(*days)),
-            lifecycle::Expiration::Date(at_ms) => inner.timestamp("Date", *at_ms),
-            lifecycle::Expiration::Marker(goes) => inner.flag("ExpiredObjectDeleteMarker", *goes),
+        document.inside("Expiration", |inner| {
+            match expiration {
+                lifecycle::Expiration::Days(days) => inner.number("Days", u64::from(*days)),
+                lifecycle::Expiration::Date(at_ms) => inner.timestamp("Date", *at_ms),
+                lifecycle::Expiration::Marker(goes) => {
+                    inner.flag("ExpiredObjectDeleteMarker", *goes)
+                }
+            }
+            if let Some(is_on) = rule.all_versions {
+                inner.flag(ALL_VERSIONS, is_on);
+            }
         });
+    }
+    if let Some(days) = rule.marker_days {
+        document.inside(MARKER_EXPIRATION, |inner| inner.number("Days", days.into()));
     }
     if let Some(noncurrent) = &rule.noncurrent {
         document.inside("NoncurrentVersionExpiration", |inner| {
             if noncurrent.keep > 0 {
                 inner.number("NewerNoncurrentVersions", noncurrent.keep.into());
             }
-            inner.number("NoncurrentDays", noncurrent.days.into());
+            if noncurrent.days > 0 {
+                inner.number("NoncurrentDays", noncurrent.days.into());
+            }
         });
     }
     if let Some(days) = rule.abort_days {

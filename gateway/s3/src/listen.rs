@@ -1,4 +1,5 @@
-//! ListenBucketNotification, a MinIO extension that streams a bucket's events. `mc watch` uses it.
+//! ListenBucketNotification, a MinIO extension that streams the events of a bucket, or of all
+//! buckets without one in the path. `mc watch` and `mc mirror --watch` use it.
 //!
 //! ```text
 //!   GET /photos?events=s3:ObjectCreated:*&events=s3:ObjectRemoved:*&prefix=2026/&suffix=.jpg&ping=10
@@ -10,8 +11,7 @@
 //!
 //! Always true: a bucket's events are sent only to callers that may list it.
 //!
-//! Elsewhere: the S3 event format (`object::s3_event`); when the response ends
-//! (`ops::ObjectWatch`).
+//! Elsewhere: the event format (`object::minio_event`); when the response ends (`ops::Listener`).
 
 use std::convert::Infallible;
 
@@ -19,16 +19,15 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::header::{CONTENT_TYPE, HOST};
 use http::request::Parts;
-use http::{HeaderValue, Method, Response, StatusCode};
+use http::{HeaderValue, Method, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use minikv_model::auth::canonical;
-use minikv_model::auth::policy::MinioAction;
-use minikv_model::object::event_object::EventObject;
+use minikv_model::object::minio_event::{self, matches_key, matches_wildcard, minio_name};
+use minikv_model::object::notification::MAX_LENGTH;
 use minikv_model::object::s3_event::{EventName, KeyForm, S3Event, is_event};
-use minikv_service::ops::{
-    self, Changes, ObjectChange, OpContext, UnboundedResponse, WatchObjects,
-};
+use minikv_service::ops::{self, BucketEvents, OpContext, UnboundedResponse};
+use minikv_service::store::{ChangeCause, KeyChange};
 use minikv_service::tenancy::bucket::BucketRef;
 use serde_json::{Value, json};
 
@@ -41,6 +40,8 @@ use super::reply_body::ReplyBody;
 use super::request_body::Leftover;
 use super::request_id::RequestId;
 use super::route::ResourceLevel;
+
+const BUCKET_CREATED: &str = "s3:BucketCreated:*";
 
 /// Whether this is a listen request, for one bucket or for all.
 pub fn listens(parts: &Parts) -> bool {
@@ -56,8 +57,11 @@ pub fn listens(parts: &Parts) -> bool {
 /// The events that a client listens for.
 struct EventFilter {
     events: Vec<String>,
+    prefix: String,
     suffix: String,
     has_pings: bool,
+    /// Whether the client is `mc`, under any of its usual names.
+    is_mc: bool,
 }
 
 /// Fails if the request is not admitted.
@@ -97,68 +101,99 @@ async fn begin(
     path: &str,
     call: &S3Call,
 ) -> Result<ReplyBody, WireError> {
-    let request = WatchObjects {
-        bucket: bucket_of(hosts, path, call)?,
-        prefix: call.parameter("prefix").unwrap_or_default().to_owned(),
-        after: None,
-    };
-    let events = call.query.iter().filter(|(name, _)| name == "events");
-    let wanted = EventFilter {
-        events: events.map(|(_, event)| event.clone()).collect(),
-        suffix: call.parameter("suffix").unwrap_or_default().to_owned(),
-        has_pings: call.parameter("ping").is_some(),
-    };
-    if let Some(unknown) = wanted.events.iter().find(|event| !is_event(event)) {
-        let message = format!("A specified event is not supported for notifications: {unknown}");
-        return Err(WireError::bad("InvalidArgument", message).detail("ArgumentName", "events"));
-    }
-    let caller = call
-        .caller
-        .with_minio_action(MinioAction::ListenBucketNotification);
-    let watch = ops::watch_objects(ctx, &caller, request).await?;
+    let bucket = bucket_of(hosts, path, call)?;
+    let wanted = EventFilter::parse(call)?;
+    let literal = wanted.prefix.split(['*', '?']).next().unwrap_or_default();
+    let listener = ops::listen(ctx, &call.caller, bucket, literal).await?;
     let (ctx, region) = (ctx.clone(), ctx.region_name());
-    let events = stream::unfold(watch, move |mut watch| {
+    let pages = stream::unfold(listener, move |mut listener| {
         let ctx = ctx.clone();
-        async move {
-            let mut objects = Vec::new();
-            // An error also ends the response. The client then reconnects and gets the reason.
-            let changes = watch.next_with(&ctx, Some(&mut objects)).await.ok()??;
-            Some(((changes, objects), watch))
-        }
+        // An error also ends the response. The client then reconnects and gets the reason.
+        async move { Some((listener.next(&ctx).await.ok()??, listener)) }
     });
-    let events = events.map(move |(changes, objects)| {
-        let lines = wanted.encode(&changes, &objects, &region);
-        Ok::<_, Infallible>(Frame::data(lines))
-    });
-    let body = s3s::Body::http_body_unsync(StreamBody::new(events));
+    let frames =
+        pages.map(move |page| Ok::<_, Infallible>(Frame::data(wanted.encode(&page, &region))));
+    let body = s3s::Body::http_body_unsync(StreamBody::new(frames));
     Ok(ReplyBody::wire(body))
 }
 
-fn bucket_of(hosts: &Hosts, path: &str, call: &S3Call) -> Result<BucketRef, WireError> {
+/// `None` for all buckets.
+fn bucket_of(hosts: &Hosts, path: &str, call: &S3Call) -> Result<Option<BucketRef>, WireError> {
     let bad_uri = |_| WireError::bad("InvalidURI", "Couldn't parse the specified URI.");
     let path = canonical::decode(path, false).map_err(bad_uri)?;
     let host = call.header("host").unwrap_or_default();
-    let level = front::level(hosts, call.headers.get(HOST), &path);
-    if level != ResourceLevel::Bucket {
-        let message = "ListenNotification is not implemented: specify one bucket, as in mc watch ALIAS/BUCKET";
-        return Err(WireError::new(
-            "NotImplemented",
-            StatusCode::NOT_IMPLEMENTED,
-            message,
-        ));
-    }
     let in_path = || path.trim_matches('/').to_owned();
-    Ok(BucketRef::named(hosts.bucket(host).unwrap_or_else(in_path)))
+    match front::level(hosts, call.headers.get(HOST), &path) {
+        ResourceLevel::Service => Ok(None),
+        ResourceLevel::Bucket => Ok(Some(BucketRef::named(
+            hosts.bucket(host).unwrap_or_else(in_path),
+        ))),
+        ResourceLevel::Object => Err(WireError::invalid(
+            "The parameter events applies to a bucket; select keys with prefix and suffix",
+        )),
+    }
 }
 
 impl EventFilter {
+    fn parse(call: &S3Call) -> Result<EventFilter, WireError> {
+        let invalid = |name, message: String| {
+            WireError::bad("InvalidArgument", message).detail("ArgumentName", name)
+        };
+        let affix = |name: &'static str| match call.parameter(name).unwrap_or_default() {
+            text if text.len() <= MAX_LENGTH => Ok(text.to_owned()),
+            _ => Err(invalid(
+                name,
+                format!("The {name} can have at most {MAX_LENGTH} bytes"),
+            )),
+        };
+        let events = call.query.iter().filter(|(name, _)| name == "events");
+        let events: Vec<_> = events.map(|(_, event)| event.clone()).collect();
+        if let Some(unknown) = events.iter().find(|event| !is_event(event)) {
+            return Err(invalid(
+                "events",
+                format!("A specified event is not supported for notifications: {unknown}"),
+            ));
+        }
+        let agent = call.header("user-agent").unwrap_or_default();
+        Ok(EventFilter {
+            is_mc: agent.starts_with("MinIO")
+                && (agent.contains(" mc") || agent.contains(" minio-client")),
+            events,
+            prefix: affix("prefix")?,
+            suffix: affix("suffix")?,
+            has_pings: call.parameter("ping").is_some(),
+        })
+    }
+
     /// Returns output even if no change matches, so that the connection is never idle for long.
-    fn encode(&self, changes: &Changes, objects: &[EventObject], region: &str) -> Bytes {
+    fn encode(&self, page: &[BucketEvents], region: &str) -> Bytes {
         let mut lines = String::new();
-        for (found, object) in changes.changes.iter().zip(objects) {
-            if let Some(record) = self.record(changes, found, object, region) {
-                lines += &json!({ "Records": [record] }).to_string();
-                lines.push('\n');
+        let mut add = |record: Value| lines += &format!("{}\n", json!({ "Records": [record] }));
+        for found in page {
+            let mut is_new = found.is_new && self.selects(BUCKET_CREATED);
+            for (change, version, object) in &found.events {
+                let version = version.map(|version| version.to_string());
+                let record = |name| {
+                    let event = S3Event {
+                        name,
+                        change,
+                        bucket: &found.bucket,
+                        owner: "",
+                        region,
+                        version: version.as_deref(),
+                        rule: "",
+                    };
+                    minio_event::record(&event, KeyForm::Plain, object)
+                };
+                // A mirror must create the bucket before it copies the first object.
+                if std::mem::take(&mut is_new) {
+                    let mut created = record(BUCKET_CREATED);
+                    created["s3"]["object"] = json!({ "key": "", "sequencer": "" });
+                    add(created);
+                }
+                if let Some(name) = self.name_of(change) {
+                    add(record(name));
+                }
             }
         }
         match (lines.is_empty(), self.has_pings) {
@@ -168,39 +203,28 @@ impl EventFilter {
         }
     }
 
-    /// Returns `None` if the change does not match the filter.
-    fn record(
-        &self,
-        changes: &Changes,
-        found: &ObjectChange,
-        object: &EventObject,
-        region: &str,
-    ) -> Option<Value> {
-        let name = EventName::of(&found.change).filter(|name| self.wants(*name))?;
-        if !found.change.key.ends_with(self.suffix.as_bytes()) {
-            return None;
+    /// `None` if the change does not match. A client that selects a type which only AWS has gets
+    /// that name.
+    fn name_of(&self, change: &KeyChange) -> Option<&'static str> {
+        let names = [
+            EventName::of(change).map(EventName::as_str),
+            minio_name(change),
+        ];
+        let mut name = names
+            .into_iter()
+            .flatten()
+            .find(|name| self.selects(name))?;
+        // `mc mirror --remove` ignores version IDs. Told of a removal, it would delete its copy of
+        // the current object whenever a noncurrent version expires.
+        if self.is_mc && change.cause == ChangeCause::Expiry && change.before == change.after {
+            name = EventName::ExpirationDelete.as_str();
         }
-        let version = found.version.map(|version| version.to_string());
-        let event = S3Event {
-            name,
-            change: &found.change,
-            bucket: &changes.bucket,
-            owner: &changes.owner,
-            region,
-            version: version.as_deref(),
-            rule: "",
-        };
-        Some(event.record(KeyForm::Plain, object))
+        matches_key(&self.prefix, &self.suffix, &change.key).then_some(name)
     }
 
-    /// MinIO reports lifecycle deletions as removals, and `mc watch` has no separate event name for
-    /// them.
-    fn wants(&self, name: EventName) -> bool {
-        let is_removed = matches!(
-            name,
-            EventName::ExpirationDelete | EventName::ExpirationMarker
-        );
-        let mut events = self.events.iter();
-        events.any(|event| name.is(event) || (is_removed && event == "s3:ObjectRemoved:*"))
+    fn selects(&self, name: &str) -> bool {
+        self.events
+            .iter()
+            .any(|pattern| matches_wildcard(pattern, name))
     }
 }

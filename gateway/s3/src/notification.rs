@@ -21,8 +21,17 @@ pub(crate) async fn get_bucket_notification_configuration(
     let bucket = headers::bucket(call, input.bucket);
     let rules = ops::get_bucket_notification(ctx, &call.caller, &bucket).await?;
     let mut document = Document::new("NotificationConfiguration");
+    let is_minio_client = call
+        .header("user-agent")
+        .is_some_and(|agent| agent.starts_with("MinIO"));
     for rule in &rules {
-        document.inside("QueueConfiguration", |inner| show(inner, rule));
+        // AWS capitalizes the names, but MinIO's clients recognize only lowercase ones.
+        let names = if is_minio_client || rule.arn.starts_with("arn:minio:") {
+            ["prefix", "suffix"]
+        } else {
+            ["Prefix", "Suffix"]
+        };
+        document.inside("QueueConfiguration", |inner| show(inner, rule, names));
     }
     call.answer_with(document);
     Ok(S3Response::new(
@@ -97,13 +106,13 @@ fn read(asked: QueueConfiguration) -> Result<NotificationRule, WireError> {
     Ok(rule)
 }
 
-fn show(document: &mut Document, rule: &NotificationRule) {
+fn show(document: &mut Document, rule: &NotificationRule, [prefix, suffix]: [&str; 2]) {
     document.element("Id", &rule.id);
     document.element("Queue", &rule.arn);
     for event in &rule.events {
         document.element("Event", event);
     }
-    let filters = [("Prefix", &rule.prefix), ("Suffix", &rule.suffix)];
+    let filters = [(prefix, &rule.prefix), (suffix, &rule.suffix)];
     if filters.iter().all(|(_, value)| value.is_none()) {
         return;
     }

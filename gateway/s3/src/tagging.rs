@@ -1,6 +1,7 @@
 //! Tags of objects and buckets.
 
 use http::StatusCode;
+use minikv_model::object::requester::WriteMethod;
 use minikv_model::object::tags::{Tagged, Tags};
 use minikv_service::ops::{self, OpContext};
 use s3s::S3Response;
@@ -104,7 +105,8 @@ pub(crate) async fn delete_object_tagging(
 ) -> Reply<DeleteObjectTaggingOutput> {
     let asked = headers::version(call, input.bucket, input.key, input.version_id);
     let none = Tags::default();
-    let tagged = ops::put_object_tagging(ctx, &call.caller, asked, &none, None).await?;
+    let caller = call.caller.clone().writing_by(WriteMethod::DeleteTags);
+    let tagged = ops::put_object_tagging(ctx, &caller, asked, &none, None).await?;
     Ok(S3Response::new(DeleteObjectTaggingOutput {
         version_id: tagged.reply.map(|name| tagged.client_id(name)),
     }))

@@ -172,6 +172,12 @@ async fn preserve_stops_before_versions_would_expire_at_once() {
         "{error}"
     );
     assert!(history(&here).await.is_empty());
+    let all_versions = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>versions</Prefix></Filter>\
+        <Expiration><Days>30</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration></Rule></LifecycleConfiguration>";
+    here.put("box?lifecycle", &[], all_versions).await;
+    let refused = here.try_import(&source, &ARGS);
+    assert!(text(&refused.stderr).contains("expire 3 versions at once"));
+    here.put("box?lifecycle", &[], rules).await;
     let allowed = here.import(&source, &[&ARGS[..], &["--allow-expiry"]].concat());
     assert_eq!(allowed[0]["copied"], 6);
 }

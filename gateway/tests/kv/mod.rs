@@ -7,6 +7,7 @@ mod access;
 mod batch_costs;
 mod default_bucket;
 mod keys;
+mod listeners;
 mod metadata;
 mod ranges;
 mod renewals;

@@ -15,7 +15,7 @@ use super::{World, basic};
 /// A streaming response.
 pub(super) struct Stream {
     lines: BufReader<TcpStream>,
-    head: String,
+    pub(super) head: String,
 }
 
 impl Stream {
@@ -64,7 +64,7 @@ impl Stream {
         events
     }
 
-    fn rest(mut self) -> String {
+    pub(super) fn rest(mut self) -> String {
         let mut rest = String::new();
         self.lines.read_to_string(&mut rest).unwrap();
         rest
@@ -408,7 +408,6 @@ fn minio_listeners_receive_s3_event_records() {
             .head
             .contains(" 404 ")
     );
-    assert!(listen("/?events=s3:ObjectCreated:*").head.contains(" 501 "));
 }
 
 /// The command, and what it prints.

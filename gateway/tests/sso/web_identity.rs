@@ -221,7 +221,14 @@ fn conventions_of_google_entra_and_minio_are_understood() {
     );
     for name in ["https://accounts.google.com", "accounts.google.com"] {
         let token = issuer.token(json!({ "iss": name }));
-        let key = sts(&server, "AssumeRoleWithClientGrants", &[("Token", &token)]);
+        // MinIO's SDKs send the other fields.
+        let fields = [
+            ("Token", &*token),
+            ("RoleSessionName", "2026-01-02T03:04:05Z"),
+            ("TokenRevokeType", "app"),
+            ("WebIdentityRefreshToken", "refresh"),
+        ];
+        let key = sts(&server, "AssumeRoleWithClientGrants", &fields);
         assert!(key.unwrap().may_write(&server, "a"));
         let token = issuer.token(json!({ "iss": name, "hasgroups": true }));
         assert_error(assume(&server, "corp", &token), "left the claim groups out");

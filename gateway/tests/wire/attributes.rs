@@ -150,7 +150,7 @@ async fn parts_are_listed_in_pages_with_their_checksums() {
     assert_eq!(whole.one("PartsCount"), "3");
     assert_eq!(whole.one("IsTruncated"), "false");
     assert_eq!(whole.one("MaxParts"), "1000");
-    assert_eq!(whole.all("PartNumber"), ["1", "4", "9"]);
+    assert_eq!(whole.all("PartNumber"), ["1", "2", "3"]);
     assert_eq!(whole.all("Size"), ["5242880", "5242880", "7"]);
     let told = whole.all("ChecksumSHA256");
     let head = world
@@ -171,14 +171,14 @@ async fn parts_are_listed_in_pages_with_their_checksums() {
         .with("x-amz-part-number-marker", "1")
         .send()
         .await;
-    assert_eq!(page.all("PartNumber"), ["4"]);
+    assert_eq!(page.all("PartNumber"), ["2"]);
     assert_eq!(
         (
             page.one("IsTruncated"),
             page.one("NextPartNumberMarker"),
             page.one("PartNumberMarker")
         ),
-        ("true".to_owned(), "4".to_owned(), "1".to_owned())
+        ("true".to_owned(), "2".to_owned(), "1".to_owned())
     );
     world.stop().await;
 }
@@ -227,7 +227,7 @@ async fn part_is_read_with_its_own_checksum() {
         ("b", "CRC32", "FULL_OBJECT", Algorithm::Crc32),
     ] {
         let bodies = upload(&world, key, name, kind).await;
-        for (number, body) in [1, 4, 9].iter().zip(&bodies) {
+        for (number, body) in (1..).zip(&bodies) {
             let uri = format!("/bucket/{key}?partNumber={number}");
             let part = world
                 .get(&uri)
@@ -259,7 +259,7 @@ async fn part_is_read_with_its_own_checksum() {
             assert!(all.header(algorithm.header()).ends_with("-3"));
         }
         world
-            .get(&format!("/bucket/{key}?partNumber=2"))
+            .get(&format!("/bucket/{key}?partNumber=4"))
             .send()
             .await
             .refused(416, "InvalidPartNumber");

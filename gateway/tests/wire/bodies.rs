@@ -110,8 +110,16 @@ async fn content_that_would_be_skipped_is_malformed() {
             "",
         ),
         (
-            "<Filter/><DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>",
+            "<Filter><DelMarkerExpiration><Days>1</Days></DelMarkerExpiration></Filter>",
             "<DelMarkerExpiration>",
+        ),
+        (
+            "<Filter/><DelMarkerExpiration><Days>1</Days><Prefix>logs/</Prefix></DelMarkerExpiration>",
+            "<Prefix>",
+        ),
+        (
+            "<Filter/><AllVersionsExpiration><Days>1</Days></AllVersionsExpiration>",
+            "<AllVersionsExpiration>",
         ),
     ];
     let lifecycle = lifecycle.map(|(filter, named)| ("/bucket?lifecycle", rule(filter), named));
@@ -179,10 +187,10 @@ async fn malformed_xml_names_the_element() {
             "<LifecycleConfiguration><Rule><Status>Enabled</Status>{inner}</Rule></LifecycleConfiguration>"
         )
     };
-    let keep = "<NewerNoncurrentVersions>3</NewerNoncurrentVersions>";
     #[rustfmt::skip]
     let cases = [
-        ("lifecycle", rule(&format!("<Filter/><NoncurrentVersionExpiration>{keep}</NoncurrentVersionExpiration>")), "needs <NoncurrentDays>"),
+        ("lifecycle", rule("<Filter/><NoncurrentVersionExpiration/>"), "needs <NoncurrentDays>"),
+        ("lifecycle", rule("<Filter/><DelMarkerExpiration/>"), "<DelMarkerExpiration> needs <Days>"),
         ("lifecycle", rule("<Expiration><Days>1</Days></Expiration>"), "<Rule> needs <Filter> or <Prefix>"),
         ("lifecycle", rule("<Filter/><Expiration/>"), "<Expiration> needs <Days> or <Date>"),
         ("lifecycle", rule("<Filter/><Filter/>"), "only one <Filter>"),

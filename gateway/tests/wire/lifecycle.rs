@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use minikv_base::env::clock;
+use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::dates;
+use minikv_service::ops::bucket_snapshots;
+use minikv_service::tenancy::bucket::BucketRef;
 use minikv_tests::Poller;
 
-use crate::wire::world::{Reply, World, noise};
+use crate::wire::world::{ACCESS_KEY, Reply, World, noise};
 
 const POLL: Poller = Poller::within_secs(60);
 const DAY: Duration = Duration::from_secs(1);
@@ -532,4 +535,186 @@ async fn incomplete_upload_is_aborted() {
     );
     // The bucket is empty and can be deleted.
     assert_eq!(world.delete("/bucket").send().await.status, 204);
+}
+
+const ALL_VERSIONS: &str = "<Expiration><Days>1</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>";
+const PURGE_DELETED: &str = "<DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>";
+const KEEP_TWO: &str = "<NoncurrentVersionExpiration><NewerNoncurrentVersions>2</NewerNoncurrentVersions></NoncurrentVersionExpiration>";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn minio_actions_round_trip_and_are_validated() {
+    let world = World::with_bucket().await;
+    let rules = [
+        rule(
+            "all",
+            "<Prefix>a</Prefix>",
+            &[ALL_VERSIONS, PURGE_DELETED, KEEP_TWO].concat(),
+        ),
+        rule(
+            "off",
+            "<Prefix>b</Prefix>",
+            &ALL_VERSIONS.replace("true", "false"),
+        ),
+        rule("purge", "<Prefix>c</Prefix>", PURGE_DELETED),
+    ]
+    .concat();
+    set(&world, &rules).await;
+    let stored = world.get("/bucket?lifecycle").send().await.text();
+    assert!(stored.contains(&rules), "{stored}");
+    let on_date = ALL_VERSIONS.replace("<Days>1</Days>", "<Date>2030-01-01</Date>");
+    for (filter, action, code) in [
+        ("", &*on_date, "InvalidRequest"),
+        ("", &PURGE_DELETED.replace('1', "0"), "InvalidArgument"),
+        ("", &PURGE_DELETED.repeat(2), "MalformedXML"),
+        ("", &KEEP_TWO.replace('2', "0"), "InvalidArgument"),
+        (
+            "<Tag><Key>a</Key><Value>b</Value></Tag>",
+            PURGE_DELETED,
+            "InvalidRequest",
+        ),
+        (
+            "<ObjectSizeLessThan>9</ObjectSizeLessThan>",
+            PURGE_DELETED,
+            "InvalidRequest",
+        ),
+    ] {
+        put(&world, &rule("r", filter, action))
+            .await
+            .refused(400, code);
+    }
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn minio_actions_delete_only_the_histories_that_they_select() {
+    let world = World::with_days_of(DAY).await;
+    world.versioning("Enabled").await;
+    for key in [
+        "all/live",
+        "all/gone",
+        "purge/live",
+        "purge/gone",
+        "keep",
+        "tag/yes",
+        "tag/no",
+    ] {
+        for number in 0..4 {
+            // Only the tags of the current version count.
+            let is_tagged = (number == 3) == (key == "tag/yes");
+            let call = world
+                .put(&format!("/bucket/{key}"))
+                .with("x-amz-tagging", format!("on={is_tagged}"));
+            assert_eq!(call.body("v").send().await.status, 200);
+        }
+    }
+    for key in ["all/gone", "purge/gone", "purge/never"] {
+        assert_eq!(
+            world.delete(&format!("/bucket/{key}")).send().await.status,
+            204
+        );
+    }
+    let tagged = "<And><Prefix>tag/</Prefix><Tag><Key>on</Key><Value>true</Value></Tag></And>";
+    let rules = [
+        rule("all", "<Prefix>all/</Prefix>", ALL_VERSIONS),
+        rule("purge", "<Prefix>purge/</Prefix>", PURGE_DELETED),
+        rule("keep", "<Prefix>keep</Prefix>", KEEP_TWO),
+        rule("tag", tagged, ALL_VERSIONS),
+    ];
+    set(&world, &rules.concat()).await;
+    let expected = [
+        ("all/live", 0),
+        ("all/gone", 5),
+        ("purge/live", 4),
+        ("purge/gone", 0),
+        ("purge/never", 0),
+        ("keep", 3),
+        ("tag/yes", 0),
+        ("tag/no", 4),
+    ];
+    for (key, count) in expected {
+        POLL.until_async(key, || async { versions(&world, key).await.len() == count })
+            .await;
+    }
+    clock::sleep(DAY * 2).await;
+    for (key, count) in expected {
+        assert_eq!(versions(&world, key).await.len(), count, "{key}");
+    }
+    world.stop().await;
+}
+
+/// Days have their real length, so there is no second scan. The history is longer than a page.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn one_scan_deletes_a_long_history() {
+    let world = World::with_bucket().await;
+    world.versioning("Enabled").await;
+    for number in 0..600 {
+        let old = format!("id=imported-version-{number}&time=1600000000000");
+        let call = world.put("/bucket/k").with("x-amz-minikv-import", old);
+        assert_eq!(call.body("v").send().await.status, 200);
+    }
+    set(&world, &rule("all", "", ALL_VERSIONS)).await;
+    let is_empty = || async { versions(&world, "k").await.is_empty() };
+    Poller::within_secs(180)
+        .until_async("no version is left", is_empty)
+        .await;
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn protected_versions_outlast_their_history_but_stay_hidden() {
+    let world = World::with_days_of(DAY).await;
+    world.versioning("Enabled").await;
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+    assert_eq!(
+        world
+            .put("/bucket?object-lock")
+            .body(lock)
+            .send()
+            .await
+            .status,
+        200
+    );
+    let (root, bucket) = (
+        Caller::alone(Principal::root(ACCESS_KEY)),
+        BucketRef::named("bucket"),
+    );
+    world.store("/bucket/k", "in the snapshot").await;
+    bucket_snapshots::create(&world.ops, &root, &bucket, Some("monday"))
+        .await
+        .unwrap();
+    world.store("/bucket/k", "unprotected").await;
+    let held = world
+        .put("/bucket/k")
+        .with("x-amz-object-lock-legal-hold", "ON");
+    let held = held.body("held").send().await;
+    world.store("/bucket/k", "current").await;
+    set(&world, &rule("all", "", ALL_VERSIONS)).await;
+    let remains = async |expected: &[&str]| {
+        let is_reached = || async { versions(&world, "k").await == expected };
+        POLL.until_async("only protected versions remain", is_reached)
+            .await;
+    };
+    remains(&["DeleteMarker", "Version", "Version"]).await;
+    let uri = format!("/bucket/k?versionId={}", held.header("x-amz-version-id"));
+    assert_eq!(world.get(&uri).send().await.text(), "held");
+
+    let release = world.put(&format!("{uri}&legal-hold"));
+    let released = release
+        .body("<LegalHold><Status>OFF</Status></LegalHold>")
+        .send()
+        .await;
+    assert_eq!(released.status, 200);
+    remains(&["DeleteMarker", "Version"]).await;
+
+    // Without the rule, the marker is like any other.
+    set(&world, &rule("plain", "", &days(1))).await;
+    bucket_snapshots::delete(&world.ops, &root, &bucket, "monday")
+        .await
+        .unwrap();
+    clock::sleep(DAY * 2).await;
+    assert_eq!(versions(&world, "k").await, ["DeleteMarker", "Version"]);
+    set(&world, &rule("all", "", ALL_VERSIONS)).await;
+    remains(&[]).await;
+    world.stop().await;
 }

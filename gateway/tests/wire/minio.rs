@@ -57,12 +57,19 @@ async fn admin_api_errors_name_the_alternative() {
 
 /// `mc watch`. The events it receives are tested with real connections.
 #[tokio::test(flavor = "multi_thread")]
-async fn live_notifications_require_a_bucket_and_list_permission() {
+async fn live_notifications_require_list_permission() {
     let world = World::with_bucket().await;
     let events = "events=s3:ObjectCreated:*&events=s3:ObjectAccessed:*";
-    let reply = world.get(&format!("/?{events}")).send().await;
-    reply.refused(501, "NotImplemented");
-    assert!(reply.text().contains("mc watch ALIAS/BUCKET"));
+    let stranger = world
+        .get(&format!("/?{events}"))
+        .payload(Payload::Anonymous);
+    stranger.send().await.refused(403, "AccessDenied");
+    let long = format!("/bucket?{events}&suffix={}", "a".repeat(1025));
+    world
+        .get(&long)
+        .send()
+        .await
+        .refused(400, "InvalidArgument");
     let reply = world.get("/bucket?events=s3:ObjectMade:*").send().await;
     reply.refused(400, "InvalidArgument");
     let stranger = world
@@ -217,5 +224,34 @@ async fn watch_hides_requester_and_metadata_from_a_caller_who_may_only_list() {
         );
         assert_eq!(!change.meta.is_empty(), sees);
     }
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_listeners_only_a_mirrors_deletion_records_its_user_agent() {
+    let world = World::with_bucket().await;
+    let request = WatchObjects {
+        bucket: BucketRef::named("bucket"),
+        prefix: String::new(),
+        after: None,
+    };
+    let root = Caller::alone(Principal::root(ACCESS_KEY));
+    let mut watch = watch_objects(&world.ops, &root, request).await.unwrap();
+    let mirror = "MinIO (linux; amd64) minio-go/v7.0.88 mc-mirror:there/RELEASE";
+    for agent in ["app/1", mirror] {
+        for call in [world.put("/bucket/k"), world.delete("/bucket/k")] {
+            assert!(call.with("user-agent", agent).send().await.status < 300);
+        }
+    }
+    let mut agents = Vec::new();
+    while agents.len() < 4 {
+        let page = watch.next(&world.ops).await.unwrap().unwrap();
+        agents.extend(
+            page.changes
+                .iter()
+                .map(|found| Requester::decode(&found.change.origin).user_agent),
+        );
+    }
+    assert_eq!(agents, ["", "", "", mirror]);
     world.stop().await;
 }

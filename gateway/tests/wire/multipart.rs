@@ -111,14 +111,15 @@ async fn parts_become_one_object() {
         across.body == whole[MIN - 5..MIN + 5],
         "a range across a part boundary"
     );
-    let second = world.get("/bucket/key?partNumber=3").send().await;
+    // Reads count parts by position.
+    let second = world.get("/bucket/key?partNumber=2").send().await;
     assert_eq!(
         (second.status, second.header("x-amz-mp-parts-count")),
         (206, "3")
     );
     assert!(second.body == bodies[1]);
     world
-        .get("/bucket/key?partNumber=2")
+        .get("/bucket/key?partNumber=4")
         .send()
         .await
         .refused(416, "InvalidPartNumber");

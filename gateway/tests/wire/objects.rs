@@ -104,6 +104,7 @@ async fn headers_and_metadata_are_kept() {
         .with("content-language", "de")
         .with("expires", "0")
         .with("x-amz-meta-plain", "value")
+        .with("x-amz-meta-query", "where id=?")
         .with("x-amz-meta-utf8", "größe".as_bytes())
         .with("x-amz-meta-word", "=?UTF-8?B?w6TDtsO8?=")
         .body("x")
@@ -122,6 +123,7 @@ async fn headers_and_metadata_are_kept() {
             ("expires", "0"),
             ("accept-ranges", "bytes"),
             ("x-amz-meta-plain", "value"),
+            ("x-amz-meta-query", "where id=?"),
             ("x-amz-meta-utf8", "=?UTF-8?B?Z3LDtsOfZQ==?="),
             ("x-amz-meta-word", "=?UTF-8?B?w6TDtsO8?="),
         ] {

@@ -174,7 +174,7 @@ async fn delete_marker_has_its_preserved_id_in_responses_and_events() {
     }
     for found in &changes {
         let event = S3Event {
-            name: EventName::of(&found.change).unwrap(),
+            name: EventName::of(&found.change).unwrap().as_str(),
             change: &found.change,
             bucket: "bucket",
             owner: "",

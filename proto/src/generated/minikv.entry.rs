@@ -595,6 +595,14 @@ pub struct Expire {
     /// latest.
     #[prost(uint32, tag = "7")]
     pub newer: u32,
+    /// For the latest version: its delete marker gets the `meta` `ENDS_HISTORY`. Needs cluster
+    /// version 20.
+    #[prost(bool, tag = "8")]
+    pub ends_history: bool,
+    /// For a noncurrent version: the sequence of a delete marker that must still be the latest
+    /// version, or 0. Needs cluster version 20.
+    #[prost(uint64, tag = "9")]
+    pub under_marker: u64,
     #[prost(oneof = "expire::What", tags = "2, 3, 4, 5")]
     pub what: ::core::option::Option<expire::What>,
 }

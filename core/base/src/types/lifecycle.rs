@@ -16,6 +16,10 @@ use bytes::Bytes;
 
 use super::Bucket;
 
+/// The `meta` of a delete marker that an expiration of all versions has written. It is the protobuf
+/// field 2^29 - 2, which the gateway's decoders skip.
+pub const ENDS_HISTORY: &[u8] = &[0xF0, 0xFF, 0xFF, 0xFF, 0x0F, 0x01];
+
 /// Interprets the gateway's own encoding of buckets and versions.
 pub trait Lifecycle: Send + Sync + Debug {
     /// The rules of a bucket, if any. If they cannot be read, nothing in the bucket expires.
@@ -44,6 +48,11 @@ pub trait Rules: Send + Sync {
     /// Whether a version must be deleted.
     fn due(&self, now_ms: u64, version: &StoredVersion<'_>) -> Option<Due>;
 
+    /// Whether all versions of a key must be deleted, given its newest one.
+    fn ends_history(&self, _now_ms: u64, _newest: &StoredVersion<'_>) -> bool {
+        false
+    }
+
     /// Whether an open upload must be aborted.
     fn upload_is_due(&self, now_ms: u64, key: &[u8], created_ms: u64) -> bool;
 }
@@ -68,6 +77,8 @@ pub enum Rank {
     Newest,
     /// The newest version is a delete marker, and there is no other version.
     LoneMarker,
+    /// The newest version is a delete marker, and there are older versions.
+    HidingMarker,
     Noncurrent {
         /// When the next newer version was written.
         since_ms: u64,

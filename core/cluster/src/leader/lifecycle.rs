@@ -8,6 +8,10 @@
 //! Objects expire at the start of a day, so a bucket is walked once a day, and again if its state
 //! changes. Other rounds read no buckets while group 0 is unchanged.
 //!
+//! A rule that deletes all versions of a key takes up to three passes over the key's shard: the first
+//! hides the object behind a marker, the second removes the versions under that marker, and the
+//! third removes the marker. A protected version therefore never becomes current again.
+//!
 //! Always true:
 //! * nothing is decided here: an entry names the version that the walk saw, and the state machine
 //!   ignores the entry if that version has been replaced;
@@ -26,7 +30,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use minikv_base::env::clock;
 use minikv_base::ids::{BucketId, GroupId, VShard};
-use minikv_base::types::lifecycle::{Lifecycle, LifecycleCounts, Rank, Rules, StoredVersion};
+use minikv_base::types::lifecycle::{Due, Lifecycle, LifecycleCounts, Rank, Rules, StoredVersion};
 use minikv_base::types::{KvError, Refusal};
 use minikv_proto::entry::{self as wire, expire::What};
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
@@ -34,7 +38,7 @@ use minikv_state::bucket_snapshots::cuts::{self, VersionAt};
 use minikv_state::entry::{Body, crc64};
 use minikv_state::group_time::{UntrustedPeriods, is_noncurrent};
 use minikv_state::keys::{self, KeyRange, UploadName};
-use minikv_state::lifecycle::{MAX_EXPIRED, fits_batch};
+use minikv_state::lifecycle::{MAX_EXPIRED, fits_batch, is_of_history};
 use minikv_state::read::{self, OwnedVshard};
 use minikv_storage::engine::{View, unreadable};
 use parking_lot::Mutex;
@@ -46,6 +50,8 @@ use crate::txn::resolver;
 
 /// Rows that are read together.
 const PAGE: usize = 500;
+/// The maximum number of passes over a shard. See the file header.
+const MAX_PASSES: u32 = 3;
 /// A walk pauses for this multiple of its working time, which limits it to 10% of a core.
 const PAUSE_FACTOR: u32 = 9;
 /// Working time between pauses.
@@ -353,6 +359,9 @@ impl Walker {
     ) -> Result<WalkOutcome, KvError> {
         let mut ended = WalkOutcome::Whole;
         let mut reached = None;
+        let (mut pass, mut needs_pass) = (1, false);
+        // The sequence of the current key's marker, if everything under it is due. Otherwise 0.
+        let mut under_marker = 0;
         loop {
             let view = walk.group.read().await?;
             let started = clock::now();
@@ -368,10 +377,21 @@ impl Walker {
                 PAGE,
                 &mut |seq, version| {
                     let aged = with_trusted_ages(*version, &periods, walk.now_ms);
-                    let Some(verdict) = walk.bucket.rules.due(walk.now_ms, &aged) else {
-                        return;
+                    let rules = &walk.bucket.rules;
+                    let ends_history = || rules.ends_history(walk.now_ms, &aged);
+                    under_marker = match version.rank {
+                        Rank::Noncurrent { .. } => under_marker,
+                        Rank::HidingMarker if ends_history() => seq,
+                        _ => 0,
                     };
+                    let verdict = if under_marker == 0 {
+                        rules.due(walk.now_ms, &aged)
+                    } else {
+                        Some(Due { newer: 0 })
+                    };
+                    let Some(verdict) = verdict else { return };
                     let what = match version.rank {
+                        Rank::HidingMarker => return,
                         Rank::Newest => What::Newest(seq),
                         Rank::LoneMarker => What::LoneMarker(seq),
                         Rank::Noncurrent { marker, .. } => {
@@ -397,11 +417,14 @@ impl Walker {
                         what: Some(what),
                         tags_crc64: crc64(version.tags),
                         newer: verdict.newer,
+                        ends_history: version.rank == Rank::Newest && ends_history(),
+                        under_marker,
                     });
                 },
             );
             let page = page.map_err(unreadable)?;
             drop(view);
+            needs_pass |= due.iter().any(is_of_history);
             if page.held > 0 {
                 ended = WalkOutcome::Waiting;
             }
@@ -414,8 +437,14 @@ impl Walker {
             ended = ended.and(self.carry_out(walk, due).await?);
             walk.pace.pause().await;
             reached = page.next;
-            if reached.is_none() || ended == WalkOutcome::Stale {
+            if ended == WalkOutcome::Stale {
                 return Ok(ended);
+            }
+            if reached.is_none() {
+                if !std::mem::take(&mut needs_pass) || pass == MAX_PASSES {
+                    return Ok(ended);
+                }
+                pass += 1;
             }
         }
     }

@@ -113,14 +113,12 @@ pub fn lifecycle_page(
         match (current.intent, current.version) {
             (None, Some(newest)) => {
                 let rank = match (newest.delete_marker, alone) {
-                    (false, _) => Some(Rank::Newest),
-                    (true, true) => Some(Rank::LoneMarker),
-                    (true, false) => None,
+                    (false, _) => Rank::Newest,
+                    (true, true) => Rank::LoneMarker,
+                    (true, false) => Rank::HidingMarker,
                 };
-                if let Some(rank) = rank {
-                    page.seen += 1;
-                    show(newest.seq, &aging_of(&key, &newest, rank));
-                }
+                page.seen += usize::from(rank != Rank::HidingMarker);
+                show(newest.seq, &aging_of(&key, &newest, rank));
                 let older = OlderVersions {
                     since_ms: newest.modified_ms,
                     newer: 0,

@@ -71,7 +71,7 @@ pub(super) fn expiration(w: &World, key: &str, seq: u64) -> wire::Expire {
         target: w.target(B, key),
         what: Some(expire::What::Noncurrent(seq)),
         tags_crc64: crc64(b""),
-        newer: 0,
+        ..wire::Expire::default()
     }
 }
 

@@ -246,7 +246,7 @@ fn tags_expiry_and_uploads_are_distinguished() {
         target: w.target(b, "k"),
         what: Some(wire::expire::What::Newest(seq)),
         tags_crc64: crc64(b"red"),
-        newer: 0,
+        ..wire::Expire::default()
     }));
     let all = changes(&w, from);
     let told: Vec<_> = all.iter().map(|one| (one.kind, one.cause)).collect();

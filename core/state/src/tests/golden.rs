@@ -933,13 +933,14 @@ pub(super) fn all_entries() -> Vec<Body> {
             what: Some(wire::expire::What::Noncurrent(4)),
             tags_crc64: 0x1122_3344_5566_7788,
             newer: 3,
+            ..wire::Expire::default()
         }),
         Body::ExpireBatch(wire::ExpireBatch {
             items: vec![wire::Expire {
                 target: target(),
                 what: Some(wire::expire::What::Newest(4)),
                 tags_crc64: 0x1122_3344_5566_7788,
-                newer: 0,
+                ..wire::Expire::default()
             }],
         }),
         Body::KeepChanges(wire::KeepChanges {

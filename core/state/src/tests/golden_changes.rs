@@ -122,3 +122,30 @@ fn golden_rows_and_entry_with_an_origin() {
     assert_eq!(entry::decode(&bytes).unwrap().entry, entry);
     check("entries", "delete_with_origin", &[("entry", &bytes)]);
 }
+
+#[test]
+fn golden_entry_that_ends_a_history() {
+    use wire::expire::What;
+    let item = |what, ends_history, under_marker| wire::Expire {
+        target: target(),
+        what: Some(what),
+        ends_history,
+        under_marker,
+        ..wire::Expire::default()
+    };
+    let items = vec![
+        item(What::Newest(4), true, 0),
+        item(What::Noncurrent(4), false, 9),
+    ];
+    let entry = Entry {
+        now_ms: 1_700_000_000_123,
+        command: None,
+        payload_len: 0,
+        body: Some(Body::ExpireBatch(wire::ExpireBatch { items })),
+    };
+    let bytes = entry::encode(entry.clone(), b"");
+    assert_eq!(entry::decode(&bytes).unwrap().entry, entry);
+    let marker = minikv_base::types::lifecycle::ENDS_HISTORY;
+    check("entries", "expire_history", &[("entry", &bytes)]);
+    assert_eq!(marker, b"\xf0\xff\xff\xff\x0f\x01");
+}

@@ -9,6 +9,7 @@ use minikv_proto::entry::{self as wire, expire::What};
 
 use super::world::{Dice, World, name_of};
 use crate::apply_result::{ApplyResult, Done, TryAgain};
+use crate::cluster_version::{ClusterVersion, needed_by};
 use crate::entry::{Body, crc64};
 use crate::lifecycle::MAX_EXPIRED;
 use crate::read::{self, LifecyclePosition};
@@ -23,6 +24,7 @@ fn item(w: &World, b: BucketId, key: &str, what: What, newer: u32) -> wire::Expi
         what: Some(what),
         tags_crc64: crc64(b""),
         newer,
+        ..wire::Expire::default()
     }
 }
 
@@ -333,7 +335,7 @@ fn listed(w: &World, b: BucketId, prefix: &str) -> Vec<(String, u64, Rank)> {
         let rank = match (version.is_latest, version.is_delete_marker, older) {
             (true, false, _) => Rank::Newest,
             (true, true, false) => Rank::LoneMarker,
-            (true, true, true) => continue,
+            (true, true, true) => Rank::HidingMarker,
             (false, marker, _) => {
                 let before = versions[..at].iter().rev();
                 let newer: Vec<_> = before
@@ -385,4 +387,33 @@ fn scan_in_small_pages_matches_a_listing() {
             assert_eq!(walk(&w, b, prefix, rows), expected, "{prefix} by {rows}");
         }
     }
+}
+
+#[test]
+fn write_over_the_marker_keeps_the_rest_of_a_history() {
+    let mut w = World::new();
+    let b = w.bucket(1, Versioning::Enabled);
+    for value in ["1", "2", "3"] {
+        w.put(b, "k", value);
+    }
+    let hide = Body::Expire(wire::Expire {
+        ends_history: true,
+        ..item(&w, b, "k", newest(&w, b, "k"), 0)
+    });
+    assert_eq!(needed_by(&hide), ClusterVersion::V20);
+    w.done(hide);
+    let all = listed(&w, b, "k");
+    assert_eq!(all[0].2, Rank::HidingMarker);
+    let remove = |w: &mut World, at: usize| {
+        let body = Body::Expire(wire::Expire {
+            under_marker: all[0].1,
+            ..item(w, b, "k", What::Noncurrent(all[at].1), 0)
+        });
+        assert_eq!(needed_by(&body), ClusterVersion::V20);
+        matches!(w.done(body), Done::Deleted(deleted) if deleted.existed)
+    };
+    assert!(remove(&mut w, 1));
+    w.put(b, "k", "new");
+    assert!(!remove(&mut w, 2));
+    w.check();
 }

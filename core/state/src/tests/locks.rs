@@ -104,7 +104,7 @@ fn expire(w: &World, b: BucketId, key: &str, id: VersionId) -> Body {
         target: w.target(b, key),
         what: seq(b, key, id).map(wire::expire::What::Noncurrent),
         tags_crc64: entry::crc64(b""),
-        newer: 0,
+        ..wire::Expire::default()
     })
 }
 

@@ -38,7 +38,8 @@ use serde::Deserialize;
 use snapshot::Snapshot;
 
 use crate::DeclaredState;
-use minikv_service::ops::{OpContext, OpError, quotas};
+use minikv_service::ops::bucket_settings::settings_of;
+use minikv_service::ops::{OpContext, OpError, lifecycle, quotas};
 use minikv_service::store::{AccountId, Bucket, CreateBucket, CreateBucketError, KvError};
 use minikv_service::tenancy::audit::Audit;
 use minikv_service::tenancy::identity::change::ChangeError;
@@ -113,6 +114,18 @@ pub async fn apply_state(
         if options.dry_run {
             let steps = steps.into_iter().filter(|step| !step.is_interim);
             return Ok(steps.map(|step| step.change).collect());
+        }
+        for step in &steps {
+            if let Write::Bucket(bucket, _) = &step.write
+                && let Ok(settings) = settings_of(bucket)
+                && !lifecycle::may_store(kv, settings.lifecycle.as_ref()).await?
+            {
+                return Err(ChangeError::Invalid(format!(
+                    "{}: {}",
+                    step.change.item(),
+                    lifecycle::NEEDS_UPGRADE
+                )));
+            }
         }
         stalled += u32::from(steps.len() >= shortest);
         shortest = shortest.min(steps.len());

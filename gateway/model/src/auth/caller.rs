@@ -228,7 +228,7 @@ impl Caller {
         self.overriding([("x-amz-tagging", Some(canonical::query(&pairs, "")))])
     }
 
-    /// The same caller and request, whose objects are reported as created by this method.
+    /// The same caller and request, whose changes are reported as made by this method.
     pub fn writing_by(self, method: WriteMethod) -> Caller {
         Caller { method, ..self }
     }
@@ -255,12 +255,12 @@ impl Caller {
     }
 
     /// The origin that the change feed records with this caller's writes.
-    pub fn origin(&self) -> bytes::Bytes {
+    pub fn origin(&self, user_agent: &str) -> bytes::Bytes {
         let principal = match self.role {
             PrincipalRole::Nobody => "Anonymous",
             _ => self.user_name(),
         };
-        Requester::encode(principal, self.request().address, self.method)
+        Requester::encode(principal, self.request().address, self.method, user_agent)
     }
 
     fn overridden(&self, name: &str) -> Option<Option<&str>> {

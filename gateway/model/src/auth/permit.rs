@@ -57,6 +57,9 @@ pub struct BucketRules {
     pub logged: Option<Arc<LoggedBucket>>,
     /// Whether some keys may still be only at the source of `import --move`.
     pub is_moving: bool,
+    /// Whether the bucket has notification rules, or has ever had a listener. Only then do its changes
+    /// record the user agent, which can be several times as large as the rest of a small write.
+    pub has_listeners: bool,
 }
 
 impl BucketRules {

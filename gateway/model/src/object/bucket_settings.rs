@@ -49,6 +49,8 @@ pub struct BucketSettings {
     /// The digests of the settings that an import has written (`import::setting_digests`).
     pub imported: String,
     pub move_phase: MovePhase,
+    /// Whether a client has ever streamed the bucket's events.
+    pub had_listener: bool,
 }
 
 /// The settings that control access to a bucket and its logging. The others are not decoded.
@@ -60,6 +62,7 @@ pub struct AccessSettings {
     pub ownership: Option<Ownership>,
     pub acl: Option<Acl>,
     pub move_phase: MovePhase,
+    pub has_listeners: bool,
 }
 
 mod wire {
@@ -108,6 +111,8 @@ mod wire {
         pub imported: String,
         #[prost(uint32, tag = "32")]
         pub move_phase: u32,
+        #[prost(bool, tag = "33")]
+        pub had_listener: bool,
     }
 
     #[derive(Clone, PartialEq, prost::Message)]
@@ -124,8 +129,12 @@ mod wire {
         pub ownership: u32,
         #[prost(message, optional, tag = "25")]
         pub acl: Option<super::acl::wire::Acl>,
+        #[prost(message, optional, tag = "27")]
+        pub notifications: Option<()>,
         #[prost(uint32, tag = "32")]
         pub move_phase: u32,
+        #[prost(bool, tag = "33")]
+        pub had_listener: bool,
     }
 
     /// The fields of `Settings` that calls on objects need. The lifecycle rules stay encoded: there may be a thousand.
@@ -187,6 +196,7 @@ impl BucketSettings {
             website: self.website.clone(),
             imported: self.imported.clone(),
             move_phase: self.move_phase as u32,
+            had_listener: self.had_listener,
             replication: self.replication.as_ref().map(Replication::to_wire),
         }
         .encode_to_vec()
@@ -211,6 +221,7 @@ impl BucketSettings {
             notifications: notification::of_wire(stored.notifications)?,
             website: stored.website,
             imported: stored.imported,
+            had_listener: stored.had_listener,
             move_phase: MovePhase::of_number(stored.move_phase),
             replication: stored.replication.map(Replication::of_wire).transpose()?,
         })
@@ -221,6 +232,7 @@ impl AccessSettings {
     pub fn decode(bytes: &[u8]) -> Result<AccessSettings, RecordError> {
         let stored = wire::AccessSettings::decode(bytes).map_err(RecordError::new)?;
         Ok(AccessSettings {
+            has_listeners: stored.had_listener || stored.notifications.is_some(),
             public_access_block: block(stored.public_access_blocked, stored.public_access_block),
             policy: stored.policy,
             // An unreadable logging setting must not block access.
@@ -355,6 +367,31 @@ mod tests {
             );
             assert_eq!(objects(&bytes).is_moving(), move_phase == MovePhase::Moving);
         }
+    }
+
+    #[test]
+    fn minio_actions_and_the_listener_flag_are_read_and_written_unchanged() {
+        use crate::object::lifecycle::{BucketLifecycleRule, Expiration, Noncurrent};
+        let rule = BucketLifecycleRule {
+            enabled: true,
+            expiration: Some(Expiration::Days(3)),
+            all_versions: Some(true),
+            marker_days: Some(4),
+            noncurrent: Some(Noncurrent { days: 0, keep: 5 }),
+            ..BucketLifecycleRule::default()
+        };
+        let settings = BucketSettings {
+            lifecycle: Some(Lifecycle {
+                rules: vec![rule],
+                minimum_varies: false,
+            }),
+            had_listener: true,
+            ..BucketSettings::default()
+        };
+        let bytes = settings.encode();
+        assert_eq!(hex(&bytes), include_str!("golden/minio_actions.hex").trim());
+        assert_eq!(BucketSettings::decode(&bytes).unwrap(), settings);
+        assert!(AccessSettings::decode(&bytes).unwrap().has_listeners);
     }
 
     /// The format must never change.
@@ -595,6 +632,7 @@ mod tests {
             expiration: Some(Expiration::Days(3)),
             noncurrent: Some(Noncurrent { days: 4, keep: 5 }),
             abort_days: Some(6),
+            ..BucketLifecycleRule::default()
         };
         let with = |form, expiration| BucketLifecycleRule {
             id: "s".into(),

@@ -23,7 +23,8 @@ pub struct EventObject {
 
 /// Whether the feed lacks the record of an object whose size the event reports.
 pub fn lacks_record(change: &KeyChange) -> bool {
-    change.kind == ChangeKind::Tags || (change.kind == ChangeKind::Put && change.origin.is_empty())
+    matches!(change.kind, ChangeKind::Tags | ChangeKind::Lock)
+        || (change.kind == ChangeKind::Put && change.origin.is_empty())
 }
 
 impl EventObject {

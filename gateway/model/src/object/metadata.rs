@@ -147,10 +147,12 @@ fn unquote(data: &str) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Encodes a value for a header. Printable ASCII is unchanged; anything else becomes RFC 2047 words
-/// of at most 75 characters.
+/// Encodes a value for a header. Printable ASCII is unchanged, unless `decode` would alter it. Anything
+/// else becomes RFC 2047 words of at most 75 characters.
 pub fn encode(value: &str) -> String {
-    if value.bytes().all(|b| (b' '..=b'~').contains(&b)) && !value.contains("=?") {
+    let has_word = |(at, _)| encoded_word(&value[at..]).is_some();
+    if value.bytes().all(|b| (b' '..=b'~').contains(&b)) && !value.match_indices("=?").any(has_word)
+    {
         return value.to_owned();
     }
     // 45 bytes are 60 characters of base64, and 72 with prefix and suffix.
@@ -202,6 +204,24 @@ mod tests {
         }
     }
 
+    #[test]
+    fn ascii_is_encoded_only_if_it_contains_a_word() {
+        for text in [
+            "where id=?",
+            "a=? and b=?",
+            "=?",
+            "=?=",
+            "=?KOI8-R?B?w6Q=?=",
+            "=?UTF-8?B?!!?=",
+        ] {
+            assert_eq!(encode(text), text);
+        }
+        for text in ["=?UTF-8?Q?a?=", "id=? =?UTF-8?B?w6Q=?="] {
+            assert_ne!(encode(text), text);
+            assert_eq!(decode(&encode(text)), text);
+        }
+    }
+
     /// Exactly the limit is accepted, and one more byte is rejected.
     #[test]
     fn metadata_has_at_most_2048_bytes() {
@@ -224,7 +244,7 @@ mod tests {
         fn values_round_trip_through_header_encoding(value in "[^\\r\\n\\x00]{0,200}") {
             let sent = encode(&value);
             prop_assert!(sent.bytes().all(|b| (b' '..=b'~').contains(&b)));
-            prop_assert!(sent.split(' ').filter(|w| w.starts_with("=?")).all(|w| w.len() <= 75));
+            prop_assert!(sent == value || sent.split(' ').all(|w| w.len() <= 75));
             prop_assert_eq!(decode(&sent), value);
         }
     }

@@ -24,7 +24,7 @@ use super::target_kind::TargetKind;
 
 const MAX_RULES: usize = 100;
 /// Maximum length of an ID, prefix or suffix.
-const MAX_LENGTH: usize = 1024;
+pub const MAX_LENGTH: usize = 1024;
 
 pub(super) const ALL: [EventName; 9] = [
     EventName::Put,

@@ -6,7 +6,7 @@
 //! Event names start with `s3:`, as in MinIO's events and in rules. AWS omits that prefix in its
 //! events.
 //!
-//! Always true: of two events of one object, the later one has the higher `sequencer`, or the same one if only tags changed.
+//! Always true: of two events of one object, the later one has the higher `sequencer`, or the same one if only tags or locks changed.
 
 use std::borrow::Cow;
 
@@ -65,14 +65,14 @@ impl EventName {
         let has_expired = change.cause == ChangeCause::Expiry;
         let method = Requester::decode(&change.origin).method;
         Some(match change.kind {
-            _ if method == WriteMethod::Move => return None,
+            _ if matches!(method, WriteMethod::Move | WriteMethod::Acl) => return None,
             ChangeKind::Put if change.cause == ChangeCause::Upload => {
                 EventName::CompleteMultipartUpload
             }
             ChangeKind::Put => match method {
-                WriteMethod::Put | WriteMethod::Replica | WriteMethod::Move => EventName::Put,
                 WriteMethod::Copy => EventName::Copy,
                 WriteMethod::Post => EventName::Post,
+                _ => EventName::Put,
             },
             ChangeKind::DeleteMarker if has_expired => EventName::ExpirationMarker,
             ChangeKind::DeleteMarker => EventName::DeleteMarkerCreated,
@@ -121,7 +121,7 @@ pub enum KeyForm {
 /// A change, plus the context that the change itself does not record.
 #[derive(Clone, Copy, Debug)]
 pub struct S3Event<'a> {
-    pub name: EventName,
+    pub name: &'a str,
     pub change: &'a KeyChange,
     /// The bucket's name as its users see it.
     pub bucket: &'a str,
@@ -143,7 +143,10 @@ impl S3Event<'_> {
             KeyForm::Escaped => Cow::Owned(form_encode(&key, COMPONENT)),
         };
         let mut object = json!({ "key": key, "sequencer": self.change.revision.to_string() });
-        let has_content = matches!(self.change.kind, ChangeKind::Put | ChangeKind::Tags);
+        let has_content = matches!(
+            self.change.kind,
+            ChangeKind::Put | ChangeKind::Tags | ChangeKind::Lock
+        );
         if has_content {
             object["eTag"] = (&*self.change.etag).into();
         }
@@ -159,7 +162,7 @@ impl S3Event<'_> {
             "eventSource": "aws:s3",
             "awsRegion": self.region,
             "eventTime": rfc3339(self.change.time_ms),
-            "eventName": self.name.as_str(),
+            "eventName": self.name,
             // Unknown values are sent empty, because consumers with a fixed schema require these
             // fields.
             "userIdentity": { "principalId": requester.principal },
@@ -212,7 +215,7 @@ mod tests {
 
     fn event(change: &KeyChange, name: EventName) -> S3Event<'_> {
         S3Event {
-            name,
+            name: name.as_str(),
             change,
             bucket: "photos",
             owner: "01",

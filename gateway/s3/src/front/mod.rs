@@ -239,6 +239,8 @@ fn request_for_s3s(
         bucket_encryption::for_s3s(&xml)
     } else if !xml.is_empty() && has_parameter(&facts.query, "replication") {
         crate::replication::for_s3s(&xml)
+    } else if !xml.is_empty() && has_parameter(&facts.query, "lifecycle") {
+        crate::lifecycle::for_s3s(&xml)
     } else {
         xml
     };

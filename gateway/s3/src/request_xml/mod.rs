@@ -38,6 +38,11 @@ pub fn refused(xml: &[u8]) -> WireError {
     explain::explain(xml).map_or_else(WireError::malformed_xml, |why| malformed(&why))
 }
 
+/// Rejects every unknown, misplaced or repeated element, for a document that s3s sees only in part.
+pub(crate) fn check_strictly(xml: &[u8]) -> Result<(), WireError> {
+    explain::explain(xml).map_or(Ok(()), |why| Err(malformed(&why)))
+}
+
 /// Like `refused`, for a document that must have this root element.
 pub(crate) fn refused_as(xml: &[u8], root: &str) -> WireError {
     let text = String::from_utf8_lossy(xml);

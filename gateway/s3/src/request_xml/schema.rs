@@ -1,7 +1,7 @@
 //! Which children the elements of S3's XML documents may and must have.
 //!
-//! Always true: except for the children of a root or a list, these tables only explain a rejection.
-//! They never cause one.
+//! Always true: these tables only explain a rejection. They cause one only for the children of a root
+//! or a list, and through `check_strictly`.
 
 use crate::route_table::SUB_RESOURCES;
 
@@ -38,7 +38,7 @@ pub(crate) fn children_of_root(root: &str) -> Option<Names> {
 #[rustfmt::skip]
 pub fn children(root: &str, name: &str) -> Names {
     match (root, name) {
-        (LIFECYCLE, "Rule") => &["ID", "Status", "Filter", "Prefix", "Expiration", "Transition", "AbortIncompleteMultipartUpload", "NoncurrentVersionExpiration", "NoncurrentVersionTransition"],
+        (LIFECYCLE, "Rule") => &["ID", "Status", "Filter", "Prefix", "Expiration", "Transition", "AbortIncompleteMultipartUpload", "NoncurrentVersionExpiration", "NoncurrentVersionTransition", "DelMarkerExpiration"],
         (LIFECYCLE, "Filter") => &["And", "Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"],
         (LIFECYCLE, "And") => &["Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"],
         (REPLICATION, "Rule") => &["ID", "Status", "Priority", "Filter", "Prefix", "Destination", "DeleteMarkerReplication", "DeleteReplication", "ExistingObjectReplication", "SourceSelectionCriteria"],
@@ -57,13 +57,14 @@ pub fn children(root: &str, name: &str) -> Names {
         (_, "CloudFunctionConfiguration") => &["Id", "CloudFunction", "Event", "Filter"],
         (_, "Condition") => &["KeyPrefixEquals", "HttpErrorCodeReturnedEquals"],
         (_, "DefaultRetention") => &["Mode", "Days", "Years"],
+        (_, "DelMarkerExpiration") => &["Days"],
         (_, "DeleteMarkerReplication" | "DeleteReplication" | "ExistingObjectReplication" | "ReplicaModifications" | "SseKmsEncryptedObjects") => &["Status"],
         (_, "Destination") => &["Bucket", "Account", "StorageClass", "AccessControlTranslation", "EncryptionConfiguration", "Metrics", "ReplicationTime"],
         (_, "EncryptionConfiguration") => &["ReplicaKmsKeyID"],
         (_, "ErrorDocument") => &["Key"],
         (_, "EventThreshold" | "Time") => &["Minutes"],
         (_, "ExcludedPrefixes") => &["Prefix"],
-        (_, "Expiration") => &["Days", "Date", "ExpiredObjectDeleteMarker"],
+        (_, "Expiration") => &["Days", "Date", "ExpiredObjectDeleteMarker", "ExpiredObjectAllVersions"],
         (_, "Filter") => &["S3Key"],
         (_, "FilterRule") => &["Name", "Value"],
         (_, "Grant") => &["Grantee", "Permission"],
@@ -114,6 +115,7 @@ pub fn required(root: &str, name: &str) -> Names {
         (_, "CloudFunctionConfiguration") => &["CloudFunction", "Event"],
         (_, "CompleteMultipartUpload") => &["Part"],
         (_, "DefaultRetention") => &["Mode"],
+        (_, "DelMarkerExpiration") => &["Days"],
         (_, "Delete") => &["Object"],
         (_, "Destination") => &["Bucket"],
         (_, "ErrorDocument" | "Object") => &["Key"],
@@ -122,7 +124,6 @@ pub fn required(root: &str, name: &str) -> Names {
         (_, "Grant") => &["Grantee", "Permission"],
         (_, "IndexDocument") => &["Suffix"],
         (_, "LoggingEnabled") => &["TargetBucket", "TargetPrefix"],
-        (_, "NoncurrentVersionExpiration") => &["NoncurrentDays"],
         (_, "Part") => &["PartNumber", "ETag"],
         (_, "QueueConfiguration") => &["Queue", "Event"],
         (_, "RedirectAllRequestsTo") => &["HostName"],
@@ -147,7 +148,7 @@ pub(crate) fn any_of(root: &str, name: &str) -> Names {
             "ApplyServerSideEncryptionByDefault",
             "BlockedEncryptionTypes",
         ],
-        (_, "BlockedEncryptionTypes") => children(root, name),
+        (_, "BlockedEncryptionTypes" | "NoncurrentVersionExpiration") => children(root, name),
         (_, "Filter") => &[],
         _ => exclusive(root, name),
     }
@@ -156,7 +157,8 @@ pub(crate) fn any_of(root: &str, name: &str) -> Names {
 /// Children of which an element may have at most one.
 pub fn exclusive(root: &str, name: &str) -> Names {
     match (root, name) {
-        (LIFECYCLE, "Filter") | (_, "Expiration" | "TargetObjectKeyFormat") => children(root, name),
+        (LIFECYCLE, "Filter") | (_, "TargetObjectKeyFormat") => children(root, name),
+        (_, "Expiration") => &["Days", "Date", "ExpiredObjectDeleteMarker"],
         (_, "DefaultRetention") => &["Days", "Years"],
         (_, "Grantee") => &["ID", "URI", "EmailAddress"],
         _ => &[],

@@ -90,6 +90,8 @@ pub(crate) async fn assume_role(
             "RoleArn",
             "RoleSessionName",
             "WebIdentityAccessToken",
+            // Not used: a session is never extended.
+            "WebIdentityRefreshToken",
             token_field,
         ])?;
         // A token file often ends with a newline.
@@ -100,14 +102,17 @@ pub(crate) async fn assume_role(
         }
     } else {
         form.check_fields(&[
+            "ConfigName",
             "DurationSeconds",
             "LDAPPassword",
             "LDAPUsername",
             "Policy",
             "ProviderName",
         ])?;
+        // MinIO calls its default configuration `_`.
+        let configuration = form.get("ConfigName").filter(|name| *name != "_");
         SignInProof::Password {
-            provider: form.get("ProviderName"),
+            provider: form.get("ProviderName").or(configuration),
             user: required("LDAPUsername")?,
             password: required("LDAPPassword")?,
             client,

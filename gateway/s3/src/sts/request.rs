@@ -11,6 +11,10 @@ use crate::error::WireError;
 
 /// The maximum length of a session policy, in characters.
 const LONGEST_POLICY: usize = 2_048;
+const LONGEST_NAME: usize = 64;
+/// Fields that any request may have. `TokenRevokeType` labels a session for a call of MinIO's admin
+/// API that minikv rejects.
+const COMMON_FIELDS: [&str; 3] = ["Action", "Version", "TokenRevokeType"];
 pub const HOUR: u64 = 3_600;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -64,7 +68,7 @@ impl StsForm<'_> {
                 let message = format!("The parameter {name} was sent more than once.");
                 return Err(WireError::bad("ValidationError", message));
             }
-            if !["Action", "Version"].contains(&name.as_str()) && !known.contains(&name.as_str()) {
+            if !COMMON_FIELDS.contains(&name.as_str()) && !known.contains(&name.as_str()) {
                 let message = format!(
                     "minikv does not support the parameter {name} of {}: omit it",
                     self.action()
@@ -152,40 +156,27 @@ impl StsForm<'_> {
         ))
     }
 
-    /// The name in the role's ARN, which may be empty, and the session's name.
-    pub(crate) fn role_and_session(&self) -> Result<(&str, &str), WireError> {
+    /// The name in the role's ARN, which may be empty, and the session's name. MinIO accepts any
+    /// session name, and some of its SDKs send a timestamp. That name is therefore made fit for an
+    /// ARN instead of being rejected.
+    pub(crate) fn role_and_session(&self) -> Result<(&str, String), WireError> {
         let role = self
             .get("RoleArn")
             .and_then(|arn| arn.splitn(6, ':').nth(5))
             .unwrap_or_default();
         let role = role.rsplit('/').next().unwrap_or_default();
-        let name = self.get("RoleSessionName");
-        for (text, parameter) in [
-            (role, "roleArn"),
-            (name.unwrap_or_default(), "roleSessionName"),
-        ] {
-            let fits = |c: char| c.is_ascii_alphanumeric() || "_+=,.@-".contains(c);
-            if !text.chars().all(fits) {
-                let constraint = r"satisfy regular expression pattern: [\w+=,.@-]*";
-                return Err(unfit(text, parameter, constraint));
-            }
-            if text.len() > 64 {
-                return Err(unfit(
-                    text,
-                    parameter,
-                    "have length less than or equal to 64",
-                ));
-            }
+        let fits = |c: char| c.is_ascii_alphanumeric() || "_+=,.@-".contains(c);
+        if !role.chars().all(fits) {
+            let constraint = r"satisfy regular expression pattern: [\w+=,.@-]*";
+            return Err(unfit(role, "roleArn", constraint));
         }
-        if name.is_some_and(|name| name.len() < 2) {
-            let constraint = "have length greater than or equal to 2";
-            return Err(unfit(
-                name.unwrap_or_default(),
-                "roleSessionName",
-                constraint,
-            ));
+        if role.len() > LONGEST_NAME {
+            let constraint = format!("have length less than or equal to {LONGEST_NAME}");
+            return Err(unfit(role, "roleArn", &constraint));
         }
-        Ok((role, name.unwrap_or("session")))
+        let name = self.get("RoleSessionName").unwrap_or("session").chars();
+        let name = name.map(|c| if fits(c) { c } else { '-' });
+        Ok((role, name.take(LONGEST_NAME).collect()))
     }
 
     pub fn policy(&self) -> Result<Option<Policy>, WireError> {
@@ -273,8 +264,13 @@ mod tests {
                 "RoleArn=arn:aws:iam::000000000008:role/reader",
                 Err("AccessDenied"),
             ),
-            ("RoleSessionName=a", Err("ValidationError")),
-            ("RoleSessionName=a/b", Err("ValidationError")),
+            ("RoleSessionName=a&TokenRevokeType=app", Ok("self/a")),
+            ("RoleSessionName=a/b", Ok("self/a-b")),
+            (
+                "RoleSessionName=2026-01-02T03:04:05Z",
+                Ok("self/2026-01-02T03-04-05Z"),
+            ),
+            ("RoleArn=arn:minio:iam:::role/a*", Err("ValidationError")),
         ] {
             assert_eq!(role_of(form), role.map(str::to_owned), "{form}");
         }

@@ -81,10 +81,10 @@ async fn look(
         Some((after, max)) if version.parts > 0 => {
             let parts = parts_of(bucket, &version).await?;
             let algorithm = checksum.as_ref().map(|checksum| checksum.algorithm);
-            let lines = parts.into_iter().map(|part| {
+            let lines = (1..).zip(parts).map(|(position, part)| {
                 let record = part_record(part.number, &part.meta)?;
                 Ok(ObjectPart {
-                    number: part.number,
+                    number: position,
                     size: record.size(part.size),
                     checksum: algorithm.and_then(|a| record.checksum(a).cloned()),
                 })

@@ -140,18 +140,18 @@ pub(super) async fn find(
     let resumes = |condition: &IfRange| condition.holds(&tag, version.modified_ms);
     let is_resumed = request.if_range.as_ref().is_none_or(resumes);
 
-    let (mut sizes, mut parts) = (Vec::new(), Vec::new());
+    let (mut sizes, mut parts, mut first) = (Vec::new(), Vec::new(), 1);
     if let Some(number) = request.part.filter(|_| version.parts > 0) {
         let offset;
-        (offset, parts) = Box::pin(parts_around(bucket, &version, number)).await?;
+        (first, offset, parts) = Box::pin(parts_around(bucket, &version, number)).await?;
         // To the plan, all earlier parts are one, with a number that cannot be requested.
         sizes.push((0, offset));
     }
     let mut asked_part = None;
-    for part in &parts {
+    for (position, part) in (first..).zip(&parts) {
         let record = part_record(part.number, &part.meta)?;
-        sizes.push((part.number, record.size(part.size)));
-        if Some(part.number) == request.part {
+        sizes.push((position, record.size(part.size)));
+        if Some(position) == request.part {
             asked_part = Some(record);
         }
     }
@@ -199,23 +199,28 @@ pub(super) async fn find(
     })
 }
 
-/// The offset and rows of consecutive parts that include the one with this number, if it exists.
+/// The position, offset and rows of consecutive parts that include the requested one, if it exists.
+/// Clients request parts from 1 to their count, even if the upload has skipped numbers.
 async fn parts_around(
     bucket: &AuthorizedBucket<'_>,
     version: &Version,
-    number: u32,
-) -> Result<(u64, Vec<Part>), OpError> {
+    position: u32,
+) -> Result<(u32, u64, Vec<Part>), OpError> {
     if version.parts < MIN_INDEXED_PARTS {
-        return Ok((0, parts_of(bucket, version).await?));
+        return Ok((1, 0, parts_of(bucket, version).await?));
     }
     let window = bucket
         .store()
-        .part_window(version, PartSelector::Number(number))
+        .part_window(version, PartSelector::Position(position))
         .await;
     let key = String::from_utf8_lossy(&version.key);
     match window.map_err(|error| OpError::reading(error, &bucket.name, &key))? {
-        Some(window) => Ok((window.offset, parts_of(bucket, &window.version).await?)),
-        None => Ok((0, Vec::new())),
+        Some(window) => Ok((
+            position,
+            window.offset,
+            parts_of(bucket, &window.version).await?,
+        )),
+        None => Ok((1, 0, Vec::new())),
     }
 }
 

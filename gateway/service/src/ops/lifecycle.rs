@@ -8,12 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use minikv_base::ids::BucketId;
+use minikv_cluster::kv::{Kv, KvError};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::bucket_settings::BucketSettings;
 use minikv_model::object::lifecycle::Lifecycle;
 use minikv_model::object::lifecycle::due::{DAY_MS, LifecycleCandidate, in_header};
 use minikv_model::object::tags::Tags;
+use minikv_state::cluster_version::ClusterVersion;
 use parking_lot::RwLock;
 
 use crate::ops::authorize::{self, AuthorizedBucket};
@@ -57,6 +59,15 @@ pub fn check_rules_size(rules: Option<&Lifecycle>) -> Result<(), OpError> {
     Ok(())
 }
 
+/// Why `may_store` returns false.
+pub const NEEDS_UPGRADE: &str = "ExpiredObjectAllVersions, DelMarkerExpiration, and NewerNoncurrentVersions without NoncurrentDays need cluster version 20: upgrade all nodes, then run minikv cluster upgrade";
+
+/// Whether every node understands these rules. A single node raises its version if necessary.
+pub async fn may_store(kv: &Kv, rules: Option<&Lifecycle>) -> Result<bool, KvError> {
+    let is_new = rules.is_some_and(|all| all.rules.iter().any(|rule| rule.needs_version_20()));
+    Ok(!is_new || kv.reach_version(ClusterVersion::V20).await?)
+}
+
 /// Replaces or removes a bucket's rules. After the response, the old rules delete nothing, because
 /// the core rejects entries planned with an older bucket epoch.
 pub async fn put_bucket_lifecycle(
@@ -68,6 +79,10 @@ pub async fn put_bucket_lifecycle(
     let bucket =
         authorize::open(ctx, caller, Action::PutLifecycleConfiguration, asked, None).await?;
     check_rules_size(rules)?;
+    let is_understood = may_store(bucket.store().kv(), rules).await;
+    if !is_understood.map_err(|error| OpError::kv(error, &bucket.name, ""))? {
+        return Err(OpError::Request(NEEDS_UPGRADE.to_owned()));
+    }
     change_settings(&bucket, |settings| {
         settings.lifecycle = rules.cloned();
     })

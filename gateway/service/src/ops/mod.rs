@@ -183,6 +183,7 @@ pub use usable_buckets::{usable_bucket_page, usable_folders};
 pub use version::VersionRef;
 pub use version_name::VersionName;
 pub(crate) use watch_objects::early::{Awaited, early_token, watch_early};
+pub use watch_objects::listener::{BucketEvents, Listener, listen};
 pub use watch_objects::{
     Changes, ObjectChange, ObjectWatch, UnboundedResponse, WatchObjects, WatchToken, watch_objects,
 };

@@ -6,6 +6,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::acl::{Acl, ObjectAcl, RequestedAcl};
 use minikv_model::object::import::{are_tags_imported, mark_tags};
+use minikv_model::object::requester::WriteMethod;
 
 use crate::ops::authorize::{self, Actions, NewAcl};
 use crate::ops::error::while_replaced;
@@ -40,6 +41,7 @@ pub async fn put_object_acl(
 ) -> Result<(), OpError> {
     let actions = [Action::PutObjectAcl, Action::PutObjectVersionAcl];
     let named = request.named();
+    let caller = &caller.clone().writing_by(WriteMethod::Acl);
     let visit = authorize::find(ctx, caller, named.bucket).await?;
     let has_acls = visit.rules().has_acls();
     let new_acl = NewAcl {

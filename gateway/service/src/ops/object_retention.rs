@@ -6,6 +6,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::dates;
 use minikv_model::object::lock::{LockError, hold_name, mode_name};
+use minikv_model::object::requester::WriteMethod;
 
 use crate::ops::error::while_replaced;
 use crate::ops::object_lock::{needs_lock, with_bypass};
@@ -44,6 +45,7 @@ pub async fn put_object_retention(
     let named = request.named();
     let mode = retention.map(|new| mode_name(new.mode).to_owned());
     let until = retention.map(|new| dates::rfc3339(new.until_ms));
+    let caller = &caller.clone().writing_by(WriteMethod::Retention);
     let visit = authorize::find(ctx, caller, named.bucket)
         .await?
         .overriding([
@@ -65,7 +67,9 @@ pub async fn put_object_legal_hold(
 ) -> Result<(), OpError> {
     let actions = [Action::PutObjectLegalHold; 2];
     let status = Some(hold_name(on).to_owned());
-    let caller = &caller.overriding([("x-amz-object-lock-legal-hold", status)]);
+    let caller = &caller
+        .overriding([("x-amz-object-lock-legal-hold", status)])
+        .writing_by(WriteMethod::LegalHold);
     let access = VersionAccess::find(ctx, caller, actions, request.named()).await?;
     while_replaced(|| set_lock(&access, LockChange::Hold(on), false)).await
 }

@@ -12,6 +12,7 @@
 //! * a watch ends when the server stops or when the caller's key or session expires.
 
 pub(super) mod early;
+pub(super) mod listener;
 
 use std::fmt;
 use std::time::Duration;
@@ -22,14 +23,14 @@ use minikv_base::env::clock;
 use minikv_base::types::preserved::Preserved;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::event_object::{EventObject, lacks_record};
-use minikv_model::object::requester::Requester;
+use minikv_model::object::event_object::lacks_record;
+use minikv_model::object::requester::{Requester, is_mirror};
 
 use crate::ops::authorize::{self, AuthorizedBucket};
 use crate::ops::{OpContext, OpError, VersionName};
 use crate::store::{
     BucketId, ChangeFilter, ChangeKind, ChangesError, FeedToken, Followed, Follower, KeyChange,
-    VersionSelector, event_object,
+    VersionSelector,
 };
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::memory_pool::Reservation;
@@ -118,8 +119,6 @@ pub struct ObjectChange {
 pub struct Changes {
     /// The bucket name as the caller gave it.
     pub bucket: String,
-    /// Canonical ID of the bucket owner.
-    pub owner: String,
     /// Empty if only the token advanced.
     pub changes: Vec<ObjectChange>,
     /// Resumes after all of these changes.
@@ -184,15 +183,37 @@ impl ObjectWatch {
     /// due. `None` means that the watch has ended; to continue, start a new one with the last
     /// token.
     pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Changes>, OpError> {
-        self.next_with(ctx, None).await
+        let Some(followed) = self.next_page(ctx, false).await? else {
+            return Ok(None);
+        };
+        let is_whole = self.follower.is_whole();
+        let caller = self.caller.again();
+        let bucket = self.open(ctx, &caller).await?;
+        let mut changes = Vec::with_capacity(followed.len());
+        let shows_requesters = bucket.may(Action::GetBucketNotification, None);
+        for Followed { mut change, token } in followed {
+            hide_details(&bucket, &mut change, shows_requesters);
+            changes.push(ObjectChange {
+                is_there: is_there(&bucket, &change).await?,
+                version: VersionName::shown(&bucket, change.version, change.is_null),
+                token: self.token(token),
+                change,
+            });
+        }
+        Ok(Some(Changes {
+            bucket: bucket.name.clone(),
+            changes,
+            token: self.token(self.follower.token().clone()),
+            is_whole,
+        }))
     }
 
-    /// Like `next`, and adds to `objects` what the S3 event of each change may show to the caller.
-    pub async fn next_with(
+    /// The changes for `next`, before they are authorized.
+    async fn next_page(
         &mut self,
         ctx: &OpContext,
-        mut objects: Option<&mut Vec<EventObject>>,
-    ) -> Result<Option<Changes>, OpError> {
+        reads_records: bool,
+    ) -> Result<Option<Vec<Followed>>, OpError> {
         self.memory = None;
         let mut followed = match self.first.take() {
             Some(first) => first,
@@ -206,36 +227,8 @@ impl ObjectWatch {
                 Ok(Err(error)) => return Err(of_feed(error, &self.asked)),
             },
         };
-        self.fit_into_memory(ctx, &mut followed, objects.is_some());
-        if self.has_expired(ctx) {
-            return Ok(None);
-        }
-        let is_whole = self.follower.is_whole();
-        let caller = self.caller.again();
-        let bucket = self.open(ctx, &caller).await?;
-        let mut changes = Vec::with_capacity(followed.len());
-        let shows_requesters = bucket.may(Action::GetBucketNotification, None);
-        for Followed { mut change, token } in followed {
-            if let Some(objects) = &mut objects {
-                objects.push(visible_object(&bucket, &change).await);
-            }
-            if !change.origin.is_empty() {
-                hide_details(&bucket, &mut change, shows_requesters);
-            }
-            changes.push(ObjectChange {
-                is_there: is_there(&bucket, &change).await?,
-                version: VersionName::shown(&bucket, change.version, change.is_null),
-                token: self.token(token),
-                change,
-            });
-        }
-        Ok(Some(Changes {
-            bucket: bucket.name.clone(),
-            owner: bucket.owner.clone(),
-            changes,
-            token: self.token(self.follower.token().clone()),
-            is_whole,
-        }))
+        self.fit_into_memory(ctx, &mut followed, reads_records);
+        Ok((!self.has_expired(ctx)).then_some(followed))
     }
 
     /// Moves the beginning of a watch from now to a mark. Its token may divide a transaction.
@@ -268,6 +261,7 @@ impl ObjectWatch {
             bytes += EVENT_BYTES
                 + change.key.len()
                 + change.meta.len()
+                + change.origin.len()
                 + HELD_ENTRY_BYTES * token.held_entries();
             if reads_records && lacks_record(change) {
                 bytes += METADATA_BYTES;
@@ -293,33 +287,58 @@ impl ObjectWatch {
         }
     }
 
-    /// Authorizes the watch. Retries, because the directory can be unavailable until another node
-    /// takes over.
+    /// Authorizes the watch.
     pub(super) async fn open<'a>(
         &self,
         ctx: &'a OpContext,
         caller: &'a Caller,
     ) -> Result<AuthorizedBucket<'a>, OpError> {
-        let until = clock::now() + TOKEN_INTERVAL;
-        loop {
-            match authorize::open_while_moving(ctx, caller, Action::ListBucket, &self.asked).await {
-                Ok(bucket) if bucket.id == self.id => return Ok(bucket),
-                Ok(_) => return Err(OpError::TokenTooOld),
-                Err(OpError::Unavailable(_) | OpError::SlowDown(_)) if clock::now() < until => {
-                    clock::sleep(RETRY_PAUSE).await;
-                }
-                Err(error) => return Err(error),
-            }
+        let bucket = open_for_watching(ctx, caller, &self.asked).await?;
+        if bucket.id != self.id {
+            return Err(OpError::TokenTooOld);
         }
+        Ok(bucket)
+    }
+}
+
+async fn open_for_watching<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    asked: &BucketRef,
+) -> Result<AuthorizedBucket<'a>, OpError> {
+    retrying(|| authorize::open_while_moving(ctx, caller, Action::ListBucket, asked)).await
+}
+
+/// The directory can be unavailable until another node takes over.
+async fn retrying<T, F: Future<Output = Result<T, OpError>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T, OpError> {
+    let until = clock::now() + TOKEN_INTERVAL;
+    loop {
+        match attempt().await {
+            Err(OpError::Unavailable(_) | OpError::SlowDown(_)) if clock::now() < until => {}
+            result => return result,
+        }
+        clock::sleep(RETRY_PAUSE).await;
     }
 }
 
 /// Hides an object's writer and metadata from a caller that is not allowed to see them. A watch
 /// requires only list permission, which reveals neither.
 fn hide_details(bucket: &AuthorizedBucket<'_>, change: &mut KeyChange, shows_requesters: bool) {
+    if change.origin.is_empty() {
+        return;
+    }
     if !shows_requesters {
-        let method = Requester::decode(&change.origin).method;
-        let hidden = Requester::encode("", None, method);
+        let Requester {
+            method, user_agent, ..
+        } = Requester::decode(&change.origin);
+        let agent = if is_mirror(&user_agent) {
+            user_agent.as_str()
+        } else {
+            ""
+        };
+        let hidden = Requester::encode("", None, method, agent);
         change.origin = match Preserved::read(&change.origin) {
             Some(preserved) => preserved.followed_by(&hidden),
             None => hidden,
@@ -329,31 +348,6 @@ fn hide_details(bucket: &AuthorizedBucket<'_>, change: &mut KeyChange, shows_req
     if !bucket.may(Action::GetObject, Some(&key)) {
         change.meta.clear();
         change.content = None;
-    }
-}
-
-/// A listing reveals the size. Metadata needs permission to read that version, and locks are not shown.
-async fn visible_object(bucket: &AuthorizedBucket<'_>, change: &KeyChange) -> EventObject {
-    let object = if lacks_record(change) {
-        let read = event_object::read(bucket.store().kv(), bucket, change).await;
-        // A listener cannot resume, so an error would lose its events.
-        read.unwrap_or_else(|error| {
-            tracing::debug!(%error, "an event is streamed without its object's details");
-            event_object::without_version(change)
-        })
-    } else {
-        EventObject::from_change(change)
-    };
-    let action = if change.after == Some(change.revision) {
-        Action::GetObject
-    } else {
-        Action::GetObjectVersion
-    };
-    let key = String::from_utf8_lossy(&change.key);
-    EventObject {
-        size: object.size,
-        record: object.record.filter(|_| bucket.may(action, Some(&key))),
-        ..EventObject::default()
     }
 }
 

@@ -92,26 +92,22 @@ pub fn names(sources: &SubscribedBuckets, most: usize) -> Vec<String> {
 pub(crate) fn rule_of<'a>(
     sources: &'a SubscribedBuckets,
     change: &KeyChange,
-) -> Option<(&'a SubscribedBucket, &'a NotificationRule, EventName)> {
+) -> Option<(&'a SubscribedBucket, &'a NotificationRule, &'static str)> {
     let event = EventName::of(change)?;
     let source = sources.get(&change.bucket)?;
     let matching = source.rules.iter().filter(|rule| rule.wants(event, change));
     let rule = matching.min_by_key(|rule| rule.name_of(event) != event)?;
-    Some((source, rule, rule.name_of(event)))
+    Some((source, rule, rule.name_of(event).as_str()))
 }
 
 /// Like `rule_of`, for a target with MinIO's format.
 pub(crate) fn minio_rule_of<'a>(
     sources: &'a SubscribedBuckets,
     change: &KeyChange,
-) -> Option<(&'a SubscribedBucket, &'a NotificationRule, EventName)> {
-    let event = EventName::of(change)?;
+) -> Option<(&'a SubscribedBucket, &'a NotificationRule, &'static str)> {
     let source = sources.get(&change.bucket)?;
-    let rule = source
-        .rules
-        .iter()
-        .find(|rule| minio_event::wants(rule, event, change))?;
-    Some((source, rule, event))
+    let mut rules = source.rules.iter();
+    rules.find_map(|rule| Some((source, rule, minio_event::wanted_as(rule, change)?)))
 }
 
 /// The event types that rules select, but that minikv never sends.
@@ -201,7 +197,7 @@ mod tests {
         sources.get_mut(&BucketId(7)).unwrap().rules = vec![rule("Put", false), rule("Copy", true)];
         for (method, expected) in [(WriteMethod::Copy, "Copy"), (WriteMethod::Post, "Put")] {
             let change = KeyChange {
-                origin: Requester::encode("alice", None, method),
+                origin: Requester::encode("alice", None, method, ""),
                 ..put()
             };
             assert_eq!(rule_of(&sources, &change).unwrap().1.id, expected);

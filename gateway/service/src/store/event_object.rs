@@ -15,10 +15,10 @@ pub async fn read(kv: &Kv, bucket: &Bucket, change: &KeyChange) -> Result<EventO
     }
 }
 
-/// A change of tags has only the stored size, which may not be the one that clients see.
+/// A change of tags or locks has only the stored size, which may not be the one that clients see.
 pub(crate) fn without_version(change: &KeyChange) -> EventObject {
     match change.kind {
-        ChangeKind::Tags => EventObject::default(),
+        ChangeKind::Tags | ChangeKind::Lock => EventObject::default(),
         _ => EventObject::from_change(change),
     }
 }

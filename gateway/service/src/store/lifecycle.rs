@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_cluster::kv::Bucket;
-use minikv_cluster::kv::lifecycle::{Due, Lifecycle, Rank, Rules, StoredVersion, UnreadableRules};
+use minikv_cluster::kv::lifecycle::{
+    Due, ENDS_HISTORY, Lifecycle, Rank, Rules, StoredVersion, UnreadableRules,
+};
 use minikv_model::object::bucket_settings::ObjectSettings;
 use minikv_model::object::lifecycle;
 use minikv_model::object::lifecycle::due::LifecycleCandidate;
@@ -76,8 +78,7 @@ impl Rules for BucketRules {
     }
 
     fn expires_versions(&self) -> bool {
-        let mut enabled = self.rules.rules.iter().filter(|rule| rule.enabled);
-        enabled.any(|rule| rule.expiration.is_some() || rule.noncurrent.is_some())
+        self.rules.rules.iter().any(|rule| rule.expires_versions())
     }
 
     fn due(&self, now_ms: u64, version: &StoredVersion<'_>) -> Option<Due> {
@@ -86,7 +87,7 @@ impl Rules for BucketRules {
             let due = self
                 .rules
                 .marker_is_due(now_ms, key, version.modified_ms, day_ms);
-            return due.then_some(Due { newer: 0 });
+            return (due || self.ends_history(now_ms, version)).then_some(Due { newer: 0 });
         }
         let tags = Tags::decode(version.tags).ok()?;
         let subject = LifecycleCandidate {
@@ -110,8 +111,28 @@ impl Rules for BucketRules {
                     .noncurrent_is_due(now_ms, key, subject, since_ms, newer, day_ms)?;
                 Some(Due { newer: keep })
             }
-            Rank::LoneMarker => None,
+            Rank::LoneMarker | Rank::HidingMarker => None,
         }
+    }
+
+    fn ends_history(&self, now_ms: u64, newest: &StoredVersion<'_>) -> bool {
+        let (key, modified_ms, day_ms) = (newest.key, newest.modified_ms, self.day_ms);
+        if newest.rank != Rank::Newest {
+            let is_begun = newest.meta[..] == *ENDS_HISTORY;
+            return self
+                .rules
+                .marker_ends_history(now_ms, key, modified_ms, is_begun, day_ms);
+        }
+        let (Ok(tags), Some(size)) = (Tags::decode(newest.tags), self.size(newest)) else {
+            return false;
+        };
+        let object = LifecycleCandidate {
+            key,
+            tags: &tags,
+            size,
+        };
+        self.rules
+            .object_ends_history(now_ms, &object, modified_ms, day_ms)
     }
 
     fn upload_is_due(&self, now_ms: u64, key: &[u8], created_ms: u64) -> bool {

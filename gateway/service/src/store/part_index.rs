@@ -35,7 +35,8 @@ pub(crate) struct PartWindow {
 }
 
 pub(crate) enum PartSelector {
-    Number(u32),
+    /// Counted from 1, whatever number the part was uploaded with.
+    Position(u32),
     /// The parts that hold these bytes of the object that clients see.
     Bytes(Range<u64>),
 }
@@ -75,8 +76,8 @@ impl PartIndex {
     fn select(&self, selector: &PartSelector) -> Option<(&[IndexedPart], u64)> {
         let all = &self.0;
         let (first, last) = match selector {
-            PartSelector::Number(number) => {
-                let at = all.binary_search_by_key(number, |part| part.number).ok()?;
+            PartSelector::Position(position) => {
+                let at = position.checked_sub(1)? as usize;
                 (at, at)
             }
             PartSelector::Bytes(range) if range.is_empty() => return None,
@@ -85,8 +86,8 @@ impl PartIndex {
                 all.partition_point(|part| part.end < range.end),
             ),
         };
-        let offset = all[..first].last().map_or(0, |before| before.end);
-        Some((all.get(first..=last)?, offset))
+        let selected = all.get(first..=last)?;
+        Some((selected, all[..first].last().map_or(0, |before| before.end)))
     }
 }
 
@@ -211,8 +212,10 @@ mod tests {
         assert_eq!(select(PartSelector::Bytes(24..25)), Some((vec![7], 20)));
         assert_eq!(select(PartSelector::Bytes(24..26)), None);
         assert_eq!(select(PartSelector::Bytes(10..10)), None);
-        assert_eq!(select(PartSelector::Number(9)), Some((vec![9], 25)));
-        assert_eq!(select(PartSelector::Number(3)), None);
+        assert_eq!(select(PartSelector::Position(4)), Some((vec![9], 25)));
+        for position in [0, 5, 9] {
+            assert_eq!(select(PartSelector::Position(position)), None);
+        }
     }
 
     #[test]

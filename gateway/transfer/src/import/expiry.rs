@@ -59,9 +59,7 @@ impl<'a> Forecast<'a> {
         let Some((mut rules, advice)) = future_rules(buckets).await? else {
             return Ok(None);
         };
-        rules.rules.retain(|rule| {
-            rule.enabled && (rule.expiration.is_some() || rule.noncurrent.is_some())
-        });
+        rules.rules.retain(|rule| rule.expires_versions());
         let mut for_any_tags = rules.clone();
         for rule in &mut for_any_tags.rules {
             rule.filter.tags.clear();
@@ -95,6 +93,7 @@ impl<'a> Forecast<'a> {
     /// Counts the key's versions that are due. Delete markers hold no data, and are not counted.
     pub async fn add(&self, key: &Key) -> Result<(), Failure> {
         let (mut newer, none) = (0, Tags::default());
+        let ends_history = self.ends_history(key).await?;
         for (index, version) in key
             .versions
             .iter()
@@ -123,7 +122,8 @@ impl<'a> Forecast<'a> {
                         .is_some(),
                 }
             };
-            if is_due(&self.rules, &none)
+            if ends_history
+                || is_due(&self.rules, &none)
                 || (is_due(&self.for_any_tags, &none)
                     && is_due(&self.rules, &self.tags(&key.name, version).await?))
             {
@@ -137,6 +137,35 @@ impl<'a> Forecast<'a> {
             newer += u32::from(index > 0);
         }
         Ok(())
+    }
+
+    /// Whether a rule deletes all versions of the key.
+    async fn ends_history(&self, key: &Key) -> Result<bool, Failure> {
+        let Some(newest) = key.versions.first() else {
+            return Ok(false);
+        };
+        let (name, modified_ms) = (key.name.as_bytes(), newest.modified_ms);
+        if newest.is_marker {
+            return Ok(self.rules.marker_ends_history(
+                self.now_ms,
+                name,
+                modified_ms,
+                false,
+                DAY_MS,
+            ));
+        }
+        let is_due = |rules: &Lifecycle, tags: &Tags| {
+            let object = LifecycleCandidate {
+                key: name,
+                tags,
+                size: newest.size,
+            };
+            rules.object_ends_history(self.now_ms, &object, modified_ms, DAY_MS)
+        };
+        let none = Tags::default();
+        Ok(is_due(&self.rules, &none)
+            || (is_due(&self.for_any_tags, &none)
+                && is_due(&self.rules, &self.tags(&key.name, newest).await?)))
     }
 
     /// Unreadable or invalid tags count as none. They are not copied, which the import reports.

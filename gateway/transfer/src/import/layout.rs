@@ -1,8 +1,8 @@
 //! Finds the sizes of the parts of an object at the source. A copy with the same sizes has the same ETag.
 //!
 //! Part numbers may have gaps, the last part may be empty, and stores then interpret `?partNumber=`
-//! differently: minikv as the part number, MinIO as the position. Parts are therefore read by
-//! range, and a layout is accepted only if its sizes add up to the object's size.
+//! differently: minikv up to 0.6 as the part number, MinIO as the position. Parts are therefore read
+//! by range, and a layout is accepted only if its sizes add up to the object's size.
 
 use std::ops::RangeInclusive;
 

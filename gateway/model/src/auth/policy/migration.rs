@@ -55,7 +55,7 @@ const NAME_DIFFERENCES: [(&str, &str); 4] = [
     ("sts:", "sts: actions and conditions have no effect"),
     (
         "s3:ListenNotification",
-        "s3:ListenNotification has no effect",
+        "s3:ListenNotification covers only the buckets that the user may list or watch",
     ),
 ];
 

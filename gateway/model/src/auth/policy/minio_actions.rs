@@ -94,18 +94,21 @@ pub(super) const IMPLIED: [(Action, Action); 6] = [
 pub enum MinioAction {
     DeleteBucketCors,
     ListenBucketNotification,
+    ListenNotification,
 }
 
 impl MinioAction {
-    pub(super) const ALL: [MinioAction; 2] = [
+    pub(super) const ALL: [MinioAction; 3] = [
         MinioAction::DeleteBucketCors,
         MinioAction::ListenBucketNotification,
+        MinioAction::ListenNotification,
     ];
 
     pub(super) const fn lowercase_name(self) -> &'static str {
         match self {
             MinioAction::DeleteBucketCors => "s3:deletebucketcors",
             MinioAction::ListenBucketNotification => "s3:listenbucketnotification",
+            MinioAction::ListenNotification => "s3:listennotification",
         }
     }
 
@@ -113,6 +116,7 @@ impl MinioAction {
         match self {
             MinioAction::DeleteBucketCors => Action::PutBucketCors,
             MinioAction::ListenBucketNotification => Action::ListBucket,
+            MinioAction::ListenNotification => Action::ListAllMyBuckets,
         }
     }
 }

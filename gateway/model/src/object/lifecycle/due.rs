@@ -4,7 +4,8 @@
 //!   written ----- n days -----|-- rounded up to midnight --> due
 //! ```
 //! Always true:
-//! * a version is due at the first midnight (UTC) after its days have elapsed, never earlier;
+//! * a version is due at the first midnight (UTC) after its days have elapsed, never earlier.
+//!   A rule that only limits the number of noncurrent versions does not wait;
 //! * a version that is due stays due;
 //! * if several rules match, the earliest date wins; disabled rules are ignored;
 //! * a delete marker has neither tags nor size, so a filter on either does not match it.
@@ -95,6 +96,38 @@ impl Lifecycle {
             })
     }
 
+    /// Whether all versions of a key are deleted, given its current object.
+    pub fn object_ends_history(
+        &self,
+        now_ms: u64,
+        object: &LifecycleCandidate<'_>,
+        modified_ms: u64,
+        day_ms: u64,
+    ) -> bool {
+        self.enabled()
+            .filter(|rule| rule.all_versions == Some(true) && rule.filter.fits(object))
+            .any(|rule| matches!(rule.expiration, Some(Expiration::Days(days)) if due_at(modified_ms, days, day_ms) <= now_ms))
+    }
+
+    /// Whether all versions of a key are deleted, given that the newest is a delete marker.
+    /// `is_begun`: the marker was written because `object_ends_history` was true.
+    pub fn marker_ends_history(
+        &self,
+        now_ms: u64,
+        key: &[u8],
+        modified_ms: u64,
+        is_begun: bool,
+        day_ms: u64,
+    ) -> bool {
+        let is_over = |days| due_at(modified_ms, days, day_ms) <= now_ms;
+        self.enabled()
+            .filter(|rule| rule.filter.fits_key(key))
+            .any(|rule| {
+                (is_begun && rule.all_versions == Some(true))
+                    || rule.marker_days.is_some_and(is_over)
+            })
+    }
+
     /// Checks whether a noncurrent version is due. It was replaced at `since_ms`, and `newer`
     /// noncurrent versions are newer than it. `version` is `None` for a delete marker. If it is
     /// due, returns how many versions the rule keeps.
@@ -113,7 +146,8 @@ impl Lifecycle {
                 None => rule.filter.is_prefix() && rule.filter.fits_key(key),
             })
             .filter_map(|rule| rule.noncurrent)
-            .filter(|rule| rule.keep <= newer && due_at(since_ms, rule.days, day_ms) <= now_ms)
+            .filter(|rule| rule.keep <= newer)
+            .filter(|rule| rule.days == 0 || due_at(since_ms, rule.days, day_ms) <= now_ms)
             .map(|rule| rule.keep)
             .min()
     }
@@ -353,6 +387,7 @@ mod tests {
                 expiration,
                 noncurrent: noncurrent.map(|(days, keep)| Noncurrent { days, keep }),
                 abort_days,
+                ..BucketLifecycleRule::default()
             },
         )
     }

@@ -32,10 +32,31 @@ pub struct BucketLifecycleRule {
     pub filter: Filter,
     /// For current versions.
     pub expiration: Option<Expiration>,
+    /// MinIO's `ExpiredObjectAllVersions`: whether `Expiration::Days` also deletes the older versions.
+    pub all_versions: Option<bool>,
+    /// MinIO's `DelMarkerExpiration`: deletes all versions of a key this many days after it was deleted.
+    pub marker_days: Option<u32>,
     /// For noncurrent versions.
     pub noncurrent: Option<Noncurrent>,
     /// Aborts uploads this many days after they were created.
     pub abort_days: Option<u32>,
+}
+
+impl BucketLifecycleRule {
+    /// Whether the rule can delete versions, rather than only uploads.
+    pub fn expires_versions(&self) -> bool {
+        self.enabled
+            && (self.expiration.is_some()
+                || self.noncurrent.is_some()
+                || self.marker_days.is_some())
+    }
+
+    /// Whether release 0.6 would misread the rule, because it uses one of MinIO's actions.
+    pub fn needs_version_20(&self) -> bool {
+        self.all_versions == Some(true)
+            || self.marker_days.is_some()
+            || self.noncurrent.is_some_and(|action| action.days == 0)
+    }
 }
 
 /// Which objects a rule applies to: all conditions must hold.
@@ -74,7 +95,7 @@ pub enum Expiration {
 /// The expiration action for noncurrent versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Noncurrent {
-    /// Deletes a version this many days after it was replaced.
+    /// Deletes a version this many days after it was replaced. If 0, only `keep` applies, as in MinIO.
     pub days: u32,
     /// The number of newest noncurrent versions to keep.
     pub keep: u32,

@@ -30,7 +30,7 @@ pub struct OneRule {
     pub smaller_than: Option<u64>,
     #[prost(oneof = "WireExpiration", tags = "8, 9, 10")]
     pub expiration: Option<WireExpiration>,
-    /// 0: none.
+    /// 0 here and in `noncurrent_keep`: none.
     #[prost(uint32, tag = "11")]
     pub noncurrent_days: u32,
     #[prost(uint32, tag = "12")]
@@ -38,6 +38,10 @@ pub struct OneRule {
     /// 0: none.
     #[prost(uint32, tag = "13")]
     pub abort_days: u32,
+    #[prost(bool, optional, tag = "14")]
+    pub all_versions: Option<bool>,
+    #[prost(uint32, optional, tag = "15")]
+    pub marker_days: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
@@ -97,6 +101,8 @@ fn rule_to_wire(rule: BucketLifecycleRule) -> OneRule {
         noncurrent_days: rule.noncurrent.map_or(0, |rule| rule.days),
         noncurrent_keep: rule.noncurrent.map_or(0, |rule| rule.keep),
         abort_days: rule.abort_days.unwrap_or(0),
+        all_versions: rule.all_versions,
+        marker_days: rule.marker_days,
     }
 }
 
@@ -131,10 +137,14 @@ fn rule_of_wire(stored: OneRule) -> Result<BucketLifecycleRule, RecordError> {
             WireExpiration::Date(at) => Expiration::Date(at),
             WireExpiration::Marker(goes) => Expiration::Marker(goes),
         }),
-        noncurrent: (stored.noncurrent_days > 0).then_some(Noncurrent {
-            days: stored.noncurrent_days,
-            keep: stored.noncurrent_keep,
-        }),
+        noncurrent: (stored.noncurrent_days > 0 || stored.noncurrent_keep > 0).then_some(
+            Noncurrent {
+                days: stored.noncurrent_days,
+                keep: stored.noncurrent_keep,
+            },
+        ),
         abort_days: Some(stored.abort_days).filter(|days| *days > 0),
+        all_versions: stored.all_versions,
+        marker_days: stored.marker_days,
     })
 }

@@ -42,7 +42,7 @@ use minikv_model::object::bucket_settings::ObjectSettings;
 use minikv_model::object::compression::Codec;
 use minikv_model::object::encryption::BucketDefault;
 use minikv_model::object::import::ImportRequest;
-use minikv_model::object::requester::WriteMethod;
+use minikv_model::object::requester::{WriteMethod, is_mirror};
 use minikv_model::object::tags::Tags;
 use minikv_model::object::token::TokenKey;
 use move_gate::MoveGate;
@@ -57,7 +57,9 @@ pub(super) use upload::{
 
 use crate::ops::version::{acl_of, tags_of};
 use crate::ops::{OpContext, OpError};
-use crate::store::{Bucket, ChangeFilter, FeedToken, Follower, GatewayStore, KvError, Version};
+use crate::store::{
+    Bucket, BucketId, ChangeFilter, FeedToken, Follower, GatewayStore, KvError, Version,
+};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::identity::Identities;
 use crate::tenancy::tenant::own_name;
@@ -98,6 +100,12 @@ impl GuardedStore {
     /// For such a watch, which must not reveal the changes.
     pub fn follow(&self, filter: ChangeFilter, after: FeedToken) -> Follower {
         self.store.follow(filter, after)
+    }
+
+    /// For a listener to all buckets, which must authorize the bucket by its name.
+    pub async fn bucket_by_id(&self, id: BucketId) -> Result<Option<Bucket>, OpError> {
+        let found = self.store.kv().router().bucket_by_id(id).await;
+        found.map_err(|error| OpError::kv(error, "", ""))
     }
 
     pub fn end_watches(&self) {
@@ -378,7 +386,7 @@ impl<'a> ResolvedBucket<'a> {
         if self.is_of_move() {
             let origin = Caller::clone(&self.caller)
                 .writing_by(WriteMethod::Move)
-                .origin();
+                .origin("");
             return Cow::Owned(self.vault.store.clone().with_origin(origin));
         }
         let (caller, key) = (Caller::clone(&self.caller), key.map(str::to_owned));
@@ -408,7 +416,19 @@ impl<'a> ResolvedBucket<'a> {
             judge(&caller, actions, changed, key.as_deref(), tags).is_ok()
         };
         let store = self.vault.store.with_recheck(Arc::new(still_may));
-        Cow::Owned(store.with_origin(self.caller.origin()))
+        Cow::Owned(store.with_origin(self.caller.origin(&self.recorded_agent(actions))))
+    }
+
+    /// The deletions of a mirror do not depend on `has_listeners`, which may be set late.
+    fn recorded_agent(&self, actions: Actions) -> Cow<'_, str> {
+        let has_listeners = self.rules.has_listeners;
+        if !has_listeners && actions.iter().next() != Some(Action::DeleteObject) {
+            return Cow::Borrowed("");
+        }
+        let agent = self.caller.header("user-agent");
+        agent
+            .filter(|agent| has_listeners || is_mirror(agent))
+            .unwrap_or_default()
     }
 
     /// A write that requests public access is accepted only if the bucket policy already grants it.

@@ -74,6 +74,7 @@ pub fn read(bucket: &Bucket) -> BucketRules {
             acl: settings.acl,
             unreadable: None,
             is_moving,
+            has_listeners: settings.has_listeners,
             logged: settings.logging.map(|logging| logged(bucket, logging)),
         },
         Err(error) => BucketRules {

@@ -94,20 +94,19 @@ impl Cause<'_> {
 /// How a version is split into parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct ReplicaPartPlan {
-    /// The part numbers at the source.
-    numbers: Vec<u32>,
+    count: usize,
     /// If set, the parts are ranges of `part_size` bytes. Otherwise they are the parts that the
     /// client uploaded.
     is_own: bool,
 }
 
 impl ReplicaPartPlan {
-    /// `parts` holds the version's part numbers, if any. Returns `None` if the version is sent in
+    /// `parts` is the number of the version's parts, if any. Returns `None` if the version is sent in
     /// one piece.
-    fn of(parts: Vec<u32>, size: u64, checksum: Option<&Checksum>) -> Option<ReplicaPartPlan> {
-        if !parts.is_empty() {
+    fn of(parts: usize, size: u64, checksum: Option<&Checksum>) -> Option<ReplicaPartPlan> {
+        if parts > 0 {
             return Some(ReplicaPartPlan {
-                numbers: parts,
+                count: parts,
                 is_own: false,
             });
         }
@@ -115,7 +114,7 @@ impl ReplicaPartPlan {
         let is_joined =
             checksum.is_some_and(|sum| sum.algorithm.default_kind() == ChecksumKind::FullObject);
         (size > LARGEST_PUT && is_joined).then(|| ReplicaPartPlan {
-            numbers: (1..=size.div_ceil(part_size(size)) as u32).collect(),
+            count: size.div_ceil(part_size(size)) as usize,
             is_own: true,
         })
     }
@@ -242,8 +241,7 @@ impl ReplicationLink {
         let md5s = Vec::from_iter(parts.iter().map(|part| md5_in(&part.etag)));
         // Another store's ETag can look like an MD5 without being one.
         let md5 = md5_in(&head.etag).filter(|_| !Preserved::is_in(&version.new.meta));
-        let parts = parts.iter().map(|part| part.number).collect();
-        let cut = ReplicaPartPlan::of(parts, head.size, head.record.checksum.as_ref());
+        let cut = ReplicaPartPlan::of(parts.len(), head.size, head.record.checksum.as_ref());
         attempt.upload_bytes = Some(head.size);
         if loses_lock {
             // This comes first, because a later attempt may find that the replica exists.
@@ -387,7 +385,7 @@ impl ReplicationLink {
 
     async fn send_parts(&self, upload: Upload<'_>) -> Result<StoreResponse, ReplicateError> {
         let mut parts: Vec<BoxFuture<'_, Result<SentPart, ReplicateError>>> = Vec::new();
-        for index in 0..upload.cut.numbers.len() {
+        for index in 0..upload.cut.count {
             parts.push(Box::pin(self.part(upload, index)));
         }
         let parts: Vec<SentPart> =
@@ -441,7 +439,7 @@ impl ReplicationLink {
 
     async fn try_part(&self, upload: Upload<'_>, index: usize) -> Result<SentPart, ReplicateError> {
         let _slot = self.site.streams.acquire().await;
-        let (key, number) = (upload.source.key, upload.cut.numbers[index]);
+        let (key, number) = (upload.source.key, index as u32 + 1);
         let mut asked = self.get(upload.source);
         match upload.cut.is_own {
             false => asked.part = Some(number),
@@ -487,19 +485,15 @@ mod tests {
         let crc = Checksum::full(Algorithm::Crc64Nvme, vec![0; 8]);
         let sha = Checksum::full(Algorithm::Sha256, vec![0; 32]);
         let large = LARGEST_PUT + 1;
-        let theirs = ReplicaPartPlan::of(vec![1, 5], 5, Some(&crc)).unwrap();
-        assert_eq!((theirs.numbers, theirs.is_own), (vec![1, 5], false));
-        assert_eq!(ReplicaPartPlan::of(vec![], LARGEST_PUT, Some(&crc)), None);
+        let theirs = ReplicaPartPlan::of(2, 5, Some(&crc)).unwrap();
+        assert_eq!((theirs.count, theirs.is_own), (2, false));
+        assert_eq!(ReplicaPartPlan::of(0, LARGEST_PUT, Some(&crc)), None);
         // Splitting would make its checksum unverifiable.
-        assert_eq!(ReplicaPartPlan::of(vec![], large, Some(&sha)), None);
-        let own = ReplicaPartPlan::of(vec![], large, Some(&crc)).unwrap();
+        assert_eq!(ReplicaPartPlan::of(0, large, Some(&sha)), None);
+        let own = ReplicaPartPlan::of(0, large, Some(&crc)).unwrap();
         assert!(own.is_own);
-        assert_eq!(own.numbers, [1, 2, 3, 4, 5]);
-        let stretches: Vec<Range<u64>> = own
-            .numbers
-            .iter()
-            .map(|number| stretch(*number, large))
-            .collect();
+        assert_eq!(own.count, 5);
+        let stretches: Vec<Range<u64>> = (1..=5).map(|number| stretch(number, large)).collect();
         assert!(
             stretches
                 .windows(2)

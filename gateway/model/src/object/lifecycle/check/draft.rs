@@ -7,6 +7,10 @@ pub struct Draft {
     pub prefix: Option<String>,
     pub filter: Option<DraftFilter>,
     pub expiration: Option<DraftExpiration>,
+    /// `<ExpiredObjectAllVersions>` in `<Expiration>`.
+    pub all_versions: Option<bool>,
+    /// `<Days>` in `<DelMarkerExpiration>`.
+    pub marker_days: Option<i32>,
     pub noncurrent: Option<DraftNoncurrent>,
     pub abort: Option<DraftAbort>,
     pub transitions: bool,

@@ -137,6 +137,7 @@ fn rule(draft: &Draft, with_filters: bool) -> Checked<BucketLifecycleRule> {
     };
     let acts = draft.expiration.is_some()
         || draft.noncurrent.is_some()
+        || draft.marker_days.is_some()
         || draft.abort.is_some()
         || draft.transitions
         || draft.noncurrent_transitions;
@@ -144,6 +145,13 @@ fn rule(draft: &Draft, with_filters: bool) -> Checked<BucketLifecycleRule> {
         return request("At least one action needs to be specified in a rule");
     }
     let expiration = draft.expiration.as_ref().map(expiration).transpose()?;
+    if draft.all_versions == Some(true) && !matches!(expiration, Some(Expiration::Days(_))) {
+        return request("ExpiredObjectAllVersions can only be specified with Days.");
+    }
+    let marker_days = draft
+        .marker_days
+        .map(|days| positive(days, "'Days' for DelMarkerExpiration"))
+        .transpose()?;
     let noncurrent = match &draft.noncurrent {
         Some(given) => Some(noncurrent(given, with_filters)?),
         None => None,
@@ -165,6 +173,7 @@ fn rule(draft: &Draft, with_filters: bool) -> Checked<BucketLifecycleRule> {
             matches!(expiration, Some(Expiration::Marker(_))),
         ),
         ("AbortIncompleteMultipartUpload", abort_days.is_some()),
+        ("DelMarkerExpiration", marker_days.is_some()),
     ] {
         if is_there && !filter.tags.is_empty() {
             return request(format!("{action} cannot be specified with Tags."));
@@ -178,6 +187,8 @@ fn rule(draft: &Draft, with_filters: bool) -> Checked<BucketLifecycleRule> {
         enabled,
         filter,
         expiration,
+        all_versions: draft.all_versions.filter(|_| expiration.is_some()),
+        marker_days,
         noncurrent,
         abort_days,
     })
@@ -261,8 +272,11 @@ fn expiration(given: &DraftExpiration) -> Checked<Expiration> {
 }
 
 fn noncurrent(given: &DraftNoncurrent, with_filters: bool) -> Checked<Noncurrent> {
-    let days = given.days.ok_or(LifecycleError::Malformed)?;
-    let days = positive(days, "'NoncurrentDays' for NoncurrentVersionExpiration")?;
+    let days = match given.days {
+        Some(days) => positive(days, "'NoncurrentDays' for NoncurrentVersionExpiration")?,
+        None if given.keep.is_some() => 0,
+        None => return Err(LifecycleError::Malformed),
+    };
     let keep = match given.keep {
         None => 0,
         Some(_) if !with_filters => {

@@ -1,0 +1,1 @@
+"""Event streams and MinIO's own clients, with minikv and with MinIO."""
