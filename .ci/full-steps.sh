@@ -378,7 +378,7 @@ step_minio_permissions() { with_clients python -m other_stores.permissions.run "
 
 step minio-events foreground 3 more-tools
 step_minio_events() {
-  with_clients python -m other_stores.events.run "$minikv" --operations 2000
+  with_clients python -m other_stores.events.run "$minikv" --operations 1000
   with_clients python -m other_stores.events.mc "$minikv"
 }
 

@@ -79,24 +79,28 @@ def mirror_removes_expired_objects(lab: Lab) -> None:
         until("the copy is removed", lambda: "old" not in lab.b.keys("expiring"), 60)
 
 
-def mirror_keeps_an_object_whose_old_versions_expire(lab: Lab) -> None:
+def mirror_keeps_an_object_whose_old_versions_are_removed(lab: Lab) -> None:
     lab.mc("mb --with-versioning a/trimmed b/trimmed")
     for _ in range(3):
         lab.a.s3.put_object(Bucket="trimmed", Key="k", Body=b"x")
     with lab.mirror("--watch --remove a/trimmed b/trimmed", lab.a, lab.b, "trimmed"):
         lab.mc("ilm rule add --noncurrent-expire-newer 1 a/trimmed")
         until("the oldest version expires", lambda: history(lab.a, "trimmed", "k") == (2, 0), 60)
+        lab.mc("rm --force --recursive --versions --non-current a/trimmed/k")
+        assert history(lab.a, "trimmed", "k") == (1, 0)
         time.sleep(2)
         assert "k" in lab.b.keys("trimmed"), "the mirror has deleted its copy"
 
 
 def mirror_of_a_server_follows_new_buckets(lab: Lab) -> None:
     lab.mc("mb a/first b/first")
-    with lab.mirror("--watch --overwrite a b", lab.a, lab.b, "first"):
+    with lab.mirror("--watch --overwrite a b", lab.a, lab.b, "first") as mirror:
         lab.mc("mb a/second")
         lab.a.s3.put_object(Bucket="second", Key="k", Body=b"x")
         until("the bucket is created", lambda: "second" in lab.mc("ls b"), 60)
         until("the object is copied", lambda: lab.b.keys("second") == ["k"], 60)
+        # After an error, mc starts over with a listing, which would also find the bucket.
+        assert "ERROR" not in mirror.log.read_text(), mirror.log.read_text()
 
 
 def rule_with_filters_can_be_removed(lab: Lab) -> None:
@@ -136,7 +140,7 @@ def lifecycle_actions_are_imported_from_minio(lab: Lab) -> None:
 CASES = [
     two_way_mirror_deletes_once_and_keeps_a_newer_object,
     mirror_removes_expired_objects,
-    mirror_keeps_an_object_whose_old_versions_expire,
+    mirror_keeps_an_object_whose_old_versions_are_removed,
     mirror_of_a_server_follows_new_buckets,
     rule_with_filters_can_be_removed,
     lifecycle_actions_are_imported_from_minio,

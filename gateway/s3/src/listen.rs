@@ -27,7 +27,7 @@ use minikv_model::object::minio_event::{self, matches_key, matches_wildcard, min
 use minikv_model::object::notification::MAX_LENGTH;
 use minikv_model::object::s3_event::{EventName, KeyForm, S3Event, is_event};
 use minikv_service::ops::{self, BucketEvents, OpContext, UnboundedResponse};
-use minikv_service::store::{ChangeCause, KeyChange};
+use minikv_service::store::{ChangeKind, KeyChange};
 use minikv_service::tenancy::bucket::BucketRef;
 use serde_json::{Value, json};
 
@@ -42,6 +42,7 @@ use super::request_id::RequestId;
 use super::route::ResourceLevel;
 
 const BUCKET_CREATED: &str = "s3:BucketCreated:*";
+const NO_OPERATION: &str = "s3:ObjectRemoved:NoOP";
 
 /// Whether this is a listen request, for one bucket or for all.
 pub fn listens(parts: &Parts) -> bool {
@@ -60,8 +61,8 @@ struct EventFilter {
     prefix: String,
     suffix: String,
     has_pings: bool,
-    /// Whether the client is `mc`, under any of its usual names.
-    is_mc: bool,
+    /// Whether the client may be `mc mirror`. Unlike `mc watch`, it never selects reads.
+    may_be_mirror: bool,
 }
 
 /// Fails if the request is not admitted.
@@ -155,9 +156,13 @@ impl EventFilter {
             ));
         }
         let agent = call.header("user-agent").unwrap_or_default();
+        let is_mc = agent.starts_with("MinIO")
+            && (agent.contains(" mc") || agent.contains(" minio-client"));
+        let has_reads = events
+            .iter()
+            .any(|event| event.starts_with("s3:ObjectAccessed:"));
         Ok(EventFilter {
-            is_mc: agent.starts_with("MinIO")
-                && (agent.contains(" mc") || agent.contains(" minio-client")),
+            may_be_mirror: is_mc && !has_reads,
             events,
             prefix: affix("prefix")?,
             suffix: affix("suffix")?,
@@ -214,10 +219,13 @@ impl EventFilter {
             .into_iter()
             .flatten()
             .find(|name| self.selects(name))?;
-        // `mc mirror --remove` ignores version IDs. Told of a removal, it would delete its copy of
-        // the current object whenever a noncurrent version expires.
-        if self.is_mc && change.cause == ChangeCause::Expiry && change.before == change.after {
-            name = EventName::ExpirationDelete.as_str();
+        // A mirror ignores version IDs. It would delete its copy of the current object whenever a
+        // noncurrent version is removed.
+        if self.may_be_mirror
+            && change.kind == ChangeKind::RemoveVersion
+            && change.before == change.after
+        {
+            name = NO_OPERATION;
         }
         matches_key(&self.prefix, &self.suffix, &change.key).then_some(name)
     }

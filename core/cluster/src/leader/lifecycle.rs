@@ -424,7 +424,7 @@ impl Walker {
             );
             let page = page.map_err(unreadable)?;
             drop(view);
-            needs_pass |= due.iter().any(is_of_history);
+            let removed_before = due.iter().any(is_of_history).then(|| self.removed());
             if page.held > 0 {
                 ended = WalkOutcome::Waiting;
             }
@@ -435,6 +435,7 @@ impl Walker {
             }
             walk.pace.worked(started.elapsed() + PAGE_COST);
             ended = ended.and(self.carry_out(walk, due).await?);
+            needs_pass |= removed_before.is_some_and(|before| self.removed() > before);
             walk.pace.pause().await;
             reached = page.next;
             if ended == WalkOutcome::Stale {
@@ -447,6 +448,11 @@ impl Walker {
                 pass += 1;
             }
         }
+    }
+
+    fn removed(&self) -> u64 {
+        let counts = self.counts.lock();
+        counts.objects + counts.noncurrent
     }
 
     async fn uploads(

@@ -7,6 +7,7 @@
 //!   page is returned.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use minikv_base::env::clock;
 use minikv_cluster::kv::BucketSelection;
@@ -33,8 +34,9 @@ use crate::tenancy::tenant::own_name;
 /// How many buckets a listener to all of them prepares at its start. The others are prepared after
 /// their first change.
 const PREPARED_AT_START: usize = 32;
-/// The cache of bucket names is cleared at this size.
-const CACHED_NAMES: usize = 256;
+/// How long events wait for their bucket to be prepared.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(5);
+const CACHED_NAMES: usize = 1024;
 
 /// A page's changes in one bucket.
 pub struct BucketEvents {
@@ -49,6 +51,8 @@ pub struct BucketEvents {
 pub struct Listener {
     watch: ObjectWatch,
     started_ms: u64,
+    /// Cleared after a failure, so that events wait for at most one.
+    prepares_buckets: bool,
     /// `None` for a bucket of another tenant, or one that was deleted.
     names: BTreeMap<BucketId, Option<BucketRef>>,
     announced: BTreeSet<BucketId>,
@@ -80,15 +84,18 @@ pub async fn listen(
             watch_early(ctx, caller, request).await?,
         ),
     };
+    let mut prepares_buckets = true;
     for asked in &buckets {
-        // The first page of each bucket is authorized again, and handles any error.
-        if let Ok(bucket) = open_for_watching(ctx, &caller.again(), asked).await {
-            prepare(&bucket).await;
+        // Each page is authorized again, which reports an error that lasts.
+        if prepares_buckets && let Ok(bucket) = open_for_watching(ctx, &caller.again(), asked).await
+        {
+            prepares_buckets = prepare(&bucket).await;
         }
     }
     Ok(Listener {
         watch,
         started_ms,
+        prepares_buckets,
         names: BTreeMap::new(),
         announced: BTreeSet::new(),
     })
@@ -134,14 +141,20 @@ fn reference(bucket: &Bucket) -> BucketRef {
     BucketRef::named(own_name(&bucket.name))
 }
 
-/// Makes the bucket's changes record their user agent. Events are still useful without it, so a
-/// failure only causes another attempt with the next page.
-async fn prepare(bucket: &AuthorizedBucket<'_>) {
-    if !bucket.rules().has_listeners
-        && let Err(error) = change_settings(bucket, |settings| settings.had_listener = true).await
-    {
-        tracing::debug!(bucket = %bucket.name, %error, "events are streamed without their user agent");
+/// Makes the bucket's changes record their user agent, and returns whether they do. Events are still
+/// useful without it.
+async fn prepare(bucket: &AuthorizedBucket<'_>) -> bool {
+    if bucket.rules().has_listeners {
+        return true;
     }
+    let change = change_settings(bucket, |settings| settings.had_listener = true);
+    let error = match clock::timeout(PREPARE_TIMEOUT, change).await {
+        Ok(Ok(())) => return true,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "timed out".to_owned(),
+    };
+    tracing::info!(bucket = %bucket.name, error, "a listener's events may lack their user agent until it reconnects");
+    false
 }
 
 impl Listener {
@@ -199,6 +212,7 @@ impl Listener {
                 Ok(_) | Err(OpError::Denied | OpError::NoSuchBucket { .. }) => continue,
                 Err(error) => return Err(error),
             };
+            self.prepares_buckets = self.prepares_buckets && prepare(&bucket).await;
             let is_new = bucket.created_ms >= self.started_ms && self.announced.insert(id);
             found.push(BucketEvents {
                 is_new,
@@ -220,7 +234,7 @@ impl Listener {
         let bucket = retrying(|| ctx.inner.vault.bucket_by_id(id)).await?;
         let own = bucket.filter(|bucket| bucket.tenant == self.watch.caller.tenant);
         if self.names.len() >= CACHED_NAMES {
-            self.names.clear();
+            self.names.pop_first();
         }
         Ok(self
             .names
@@ -231,7 +245,6 @@ impl Listener {
 }
 
 async fn events_of(bucket: &AuthorizedBucket<'_>, page: Vec<Followed>) -> BucketEvents {
-    prepare(bucket).await;
     let shows_requesters = bucket.may(Action::GetBucketNotification, None);
     let mut events = Vec::with_capacity(page.len());
     for Followed { mut change, .. } in page {
