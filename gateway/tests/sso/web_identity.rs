@@ -219,6 +219,14 @@ fn conventions_of_google_entra_and_minio_are_understood() {
             "idp add corp --issuer {url}{DISCOVERY} --client-id store --allow-plaintext --policy-claim policy --groups-claim groups"
         ),
     );
+    for (name, message) in [("_", "no LDAP provider"), ("elsewhere", "elsewhere")] {
+        let fields = [
+            ("LDAPUsername", "a"),
+            ("LDAPPassword", "b"),
+            ("ConfigName", name),
+        ];
+        assert_error(sts(&server, "AssumeRoleWithLDAPIdentity", &fields), message);
+    }
     for name in ["https://accounts.google.com", "accounts.google.com"] {
         let token = issuer.token(json!({ "iss": name }));
         // MinIO's SDKs send the other fields.

@@ -151,7 +151,7 @@ fn invalid_rules_get_the_same_errors_as_s3() {
             |d| {
                 d.noncurrent = Some(DraftNoncurrent {
                     days: None,
-                    keep: Some(1),
+                    keep: None,
                 })
             },
             "MalformedXML",
