@@ -31,6 +31,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::policy::Dialect;
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::header_search;
 use minikv_model::object::moving;
 use minikv_model::object::network::IpNetwork;
 use minikv_model::object::origin::Address;
@@ -323,7 +324,7 @@ impl Handler for S3Port {
         mut request: Request<ClientBody>,
         mut peer: SocketAddr,
     ) -> Response<Self::Body> {
-        if request.headers().contains_key(moving::HEADER) {
+        if header_search::find(request.headers(), moving::HEADER).is_some() {
             let pass = ops::move_ledger::pass_of(&self.ops, request.headers());
             match pass
                 .as_ref()

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use minikv_model::auth::action::Action;
 use minikv_model::auth::caller::{Caller, RequestFacts};
+use minikv_model::object::header_search;
 use minikv_model::object::import::ImportRequest;
 use minikv_service::ops::OpError;
 use minikv_service::store::payload::{Payload, UploadProgress};
@@ -22,7 +23,6 @@ use s3s::{S3Error, S3Request, s3_error};
 
 use super::audited::Deletion;
 use super::error::WireError;
-use super::header_rules;
 use super::reply_body::ReplyBody;
 use super::route::Route;
 use super::xml::Document;
@@ -153,7 +153,7 @@ impl S3Call {
     }
 
     pub fn header(&self, name: &str) -> Option<&str> {
-        header_rules::find(&self.headers, name)
+        header_search::find(&self.headers, name)
             .and_then(|value| std::str::from_utf8(value.as_bytes()).ok())
             .map(str::trim)
     }

@@ -7,12 +7,12 @@ use http::HeaderMap;
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use minikv_model::object::client_date;
 use minikv_model::object::conditions::{EtagList, ReadConditions};
+use minikv_model::object::header_search;
 use minikv_service::store::Conditions;
 
 use super::audited::text;
 use super::call::S3Call;
 use super::error::WireError;
-use super::header_rules;
 use super::headers::invalid;
 
 /// Unlike `S3Call::header`, this does not mistake a value that is not UTF-8 for an absent one.
@@ -21,7 +21,7 @@ fn parsed<T>(
     name: &str,
     parse: fn(&str) -> Option<T>,
 ) -> Result<Option<T>, WireError> {
-    let Some(value) = header_rules::find(&call.headers, name) else {
+    let Some(value) = header_search::find(&call.headers, name) else {
         return Ok(None);
     };
     let text = String::from_utf8_lossy(value.as_bytes());

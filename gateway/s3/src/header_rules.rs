@@ -16,6 +16,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
+use minikv_model::object::header_search;
 use minikv_model::object::moving;
 
 use super::acl;
@@ -79,21 +80,13 @@ fn size(name: &HeaderName, value: &HeaderValue) -> usize {
     name.strip_prefix(METADATA).unwrap_or(name).len() + value.len()
 }
 
-/// Returns the first value of a header, given its lowercase name. Most lookups miss, and comparing
-/// against a request's few names is cheaper than the validation and hashing in `HeaderMap::get`.
-pub fn find<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
-    debug_assert!(
-        !name.bytes().any(|byte| byte.is_ascii_uppercase()),
-        "{name}"
-    );
-    headers.get(headers.keys().find(|sent| sent.as_str() == name)?)
-}
-
 /// Checks that the headers are well-formed.
 pub fn check(headers: &HeaderMap) -> Result<(), WireError> {
     let bytes: usize = headers.iter().map(|(name, value)| size(name, value)).sum();
     // `import --move` adds its header to the client's.
-    let of_move = || find(headers, moving::HEADER).map_or(0, |it| moving::HEADER.len() + it.len());
+    let of_move = || {
+        header_search::find(headers, moving::HEADER).map_or(0, |it| moving::HEADER.len() + it.len())
+    };
     if bytes > MAX_HEADER_BYTES && bytes - of_move() > MAX_HEADER_BYTES {
         let message = "Your request header and query parameters section exceed the maximum allowed request header section size.";
         return Err(WireError::bad("RequestHeaderSectionTooLarge", message)

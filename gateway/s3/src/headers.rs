@@ -10,6 +10,7 @@ use minikv_model::object::checksum::{Algorithm, Checksum, ChecksumKind};
 use minikv_model::object::copy_plan::Directive;
 use minikv_model::object::dates;
 use minikv_model::object::etag::quoted;
+use minikv_model::object::header_search;
 use minikv_model::object::metadata::{self, DEFAULT_TYPE, UserMetadata};
 use minikv_model::object::record::header_text;
 use minikv_model::object::tags::{TagError, Tags};
@@ -66,7 +67,7 @@ pub fn user_metadata(call: &S3Call) -> Result<UserMetadata, WireError> {
 
 /// `x-amz-tagging`: a query string of keys and values. Some clients send an empty one.
 pub fn tags(call: &S3Call) -> Result<Tags, WireError> {
-    match call.headers.get("x-amz-tagging") {
+    match header_search::find(&call.headers, "x-amz-tagging") {
         None => Ok(Tags::default()),
         Some(value) => {
             let text = std::str::from_utf8(value.as_bytes()).map_err(|_| TagError::Header)?;

@@ -11,6 +11,7 @@ use http::{HeaderMap, StatusCode};
 use minikv_base::types::preserved::Preserved;
 use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::object::dates;
+use minikv_model::object::header_search;
 use minikv_model::object::import::{HEADER, ImportRequest, LOCK_ELEMENT, TAGS_HEADER, TTL_ELEMENT};
 use minikv_model::object::lock::{hold_name, mode_name};
 use minikv_model::object::record::header_text;
@@ -22,7 +23,6 @@ use minikv_service::tenancy::bucket::BucketRef;
 
 use super::call::S3Call;
 use super::error::WireError;
-use super::header_rules;
 use super::objects::header;
 use super::xml::Document;
 
@@ -41,7 +41,7 @@ fn is_root_key(call: &S3Call) -> bool {
 
 /// Validates and authorizes the import header, if the call has one.
 pub fn admit(call: &S3Call, operation: &str) -> Result<(), WireError> {
-    let Some(value) = header_rules::find(&call.headers, HEADER) else {
+    let Some(value) = header_search::find(&call.headers, HEADER) else {
         return Ok(());
     };
     let request = ImportRequest::parse(header_text(value.as_bytes()).0.trim()).map_err(invalid)?;

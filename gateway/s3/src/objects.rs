@@ -10,6 +10,7 @@ use minikv_model::object::conditions::IfRange;
 use minikv_model::object::dates;
 use minikv_model::object::etag;
 use minikv_model::object::get_plan::RequestedRange;
+use minikv_model::object::header_search;
 use minikv_model::object::record::{ContentHeaders, ObjectRecord};
 use minikv_model::object::replica::MARKER_HEADER;
 use minikv_model::object::requester::WriteMethod;
@@ -227,7 +228,7 @@ pub async fn delete_object(
         &request.key,
         request.version.as_deref(),
     );
-    let is_replica = call.caller.request().headers.contains_key(MARKER_HEADER);
+    let is_replica = header_search::find(&call.caller.request().headers, MARKER_HEADER).is_some();
     let replicator = is_replica.then(|| call.caller.clone().writing_by(WriteMethod::Replica));
     let caller = replicator.as_ref().unwrap_or(&call.caller);
     let reply = match ops::delete_object(ctx, caller, request, call.import()).await {

@@ -13,6 +13,7 @@ use super::policy::MinioAction;
 use super::principal::{Principal, PrincipalRole};
 use super::request_buckets::RequestBuckets;
 use super::suspension::Suspended;
+use crate::object::header_search;
 use crate::object::requester::{Requester, WriteMethod};
 
 /// An authenticated caller with its request. Cheap to clone.
@@ -364,7 +365,7 @@ impl Caller {
 
     /// Whether a write requests public read access (`x-amz-acl: public-read`).
     pub fn asks_public(&self) -> bool {
-        let acl = self.request().headers.get("x-amz-acl");
+        let acl = header_search::find(&self.request().headers, "x-amz-acl");
         self.said.is_none() && acl.is_some_and(|acl| acl == "public-read")
     }
 

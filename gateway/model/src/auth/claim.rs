@@ -12,6 +12,7 @@ use super::signature_v4::{ALGORITHM, MAX_EXPIRES, SigningScope};
 use super::{bearer, canonical, session};
 use crate::object::client_date;
 use crate::object::dates;
+use crate::object::header_search;
 
 /// A signature and what it covers.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -106,7 +107,7 @@ pub(super) fn session_token<'a>(
     query: &'a [(String, String)],
 ) -> Result<Option<&'a str>, ToStrError> {
     const NAME: &str = "x-amz-security-token";
-    if let Some(token) = headers.get(NAME).filter(|token| !token.is_empty()) {
+    if let Some(token) = header_search::find(headers, NAME).filter(|token| !token.is_empty()) {
         return token.to_str().map(Some);
     }
     let mut query = query.iter();
@@ -303,7 +304,7 @@ fn from_header(text: &str, headers: &HeaderMap) -> Result<V4Claim, ClaimError> {
 /// `x-amz-date`, or else `Date`.
 fn date_of(headers: &HeaderMap) -> Result<(String, u64), ClaimError> {
     let text = |name: &str| {
-        let value = headers.get(name).filter(|value| !value.is_empty());
+        let value = header_search::find(headers, name).filter(|value| !value.is_empty());
         value.and_then(|value| value.to_str().ok())
     };
     let date = text("x-amz-date").or_else(|| text("date"));

@@ -22,6 +22,7 @@ pub mod encryption;
 pub mod etag;
 pub mod event_object;
 pub mod get_plan;
+pub mod header_search;
 pub mod import;
 pub mod import_source;
 pub mod json;

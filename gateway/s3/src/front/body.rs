@@ -7,13 +7,13 @@ use minikv_model::auth::authenticate::Payload as Signed;
 use minikv_model::auth::authenticate::Proof;
 use minikv_model::auth::claim::Version;
 use minikv_model::object::checksum::{Algorithm, Claims};
+use minikv_model::object::header_search;
 use minikv_service::ops::OpError;
 use minikv_service::store::payload::{Payload, PayloadError};
 use minikv_service::tenancy::request_memory::MemoryNeed;
 
 use crate::aws_chunked::Decoder;
 use crate::error::WireError;
-use crate::header_rules;
 use crate::request_body::{Leftover, RequestBody};
 use crate::request_xml;
 
@@ -45,7 +45,7 @@ pub struct BodyPlan {
 
 pub fn body_of(headers: &HeaderMap, proof: &Proof, of_whole: bool) -> Result<BodyPlan, WireError> {
     let text = |name: &str| -> Result<Option<&str>, WireError> {
-        match header_rules::find(headers, name) {
+        match header_search::find(headers, name) {
             None => Ok(None),
             Some(value) => {
                 let invalid =

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use minikv_model::auth::caller::Caller;
+use minikv_model::object::header_search;
 use minikv_model::object::record::ContentHeaders;
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::Xxh3;
@@ -82,11 +83,11 @@ pub(super) struct Attempt {
 
 /// The caller's idempotency key, if it has sent one.
 fn idempotency_key(caller: &Caller) -> Result<Option<&[u8]>, KvCallError> {
-    let mut all = caller.request().headers.get_all(IDEMPOTENCY_KEY).iter();
-    let Some(key) = all.next().map(|key| key.as_bytes()) else {
+    let headers = &caller.request().headers;
+    let Some(key) = header_search::find(headers, IDEMPOTENCY_KEY).map(|key| key.as_bytes()) else {
         return Ok(None);
     };
-    if all.next().is_some()
+    if headers.get_all(IDEMPOTENCY_KEY).iter().count() > 1
         || !(1..=MAX_KEY_BYTES).contains(&key.len())
         || !key.iter().all(u8::is_ascii_graphic)
     {

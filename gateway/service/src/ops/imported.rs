@@ -2,6 +2,7 @@
 
 use minikv_base::types::preserved::Preserved;
 use minikv_model::auth::caller::Caller;
+use minikv_model::object::header_search;
 use minikv_model::object::import::{are_tags_imported, mark_tags};
 use minikv_model::object::import_source::{self, ImportSource};
 
@@ -41,7 +42,7 @@ impl ImportFacts {
 
 /// The source that an import names for the version that it writes.
 pub(super) fn named_source(caller: &Caller) -> Result<Option<ImportSource>, OpError> {
-    let Some(value) = caller.request().headers.get(import_source::HEADER) else {
+    let Some(value) = header_search::find(&caller.request().headers, import_source::HEADER) else {
         return Ok(None);
     };
     let source = value.to_str().ok().and_then(ImportSource::parse);

@@ -23,6 +23,7 @@ use crate::auth::authenticate::{
 use crate::auth::canonical::{self, CanonicalRequest};
 use crate::auth::claim::{self, V4Claim, Version};
 use crate::object::etag::unhex;
+use crate::object::header_search;
 
 /// `body_hash` is the hash of the received body. Without it, the request specifies how its body is
 /// verified.
@@ -199,7 +200,7 @@ pub(in crate::auth) fn check_scope_of(
 /// Returns the last line of the canonical request: the payload hash or a keyword. A presigned
 /// request can carry it in the header, in the query, or not at all.
 fn payload_word<'a>(head: RequestHead<'a>, claim: &V4Claim) -> Result<&'a str, AuthError> {
-    let in_header = match head.headers.get("x-amz-content-sha256") {
+    let in_header = match header_search::find(head.headers, "x-amz-content-sha256") {
         Some(value) => Some(value.to_str().map_err(|_| AuthError::PayloadHash)?),
         None => None,
     };

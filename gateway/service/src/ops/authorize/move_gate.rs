@@ -8,6 +8,7 @@
 use minikv_model::auth::canonical;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::PrincipalRole;
+use minikv_model::object::header_search;
 use minikv_model::object::moving::{
     self, DetailRights, KEY_RECORDS, ListedVersion, MergedListing, MoveNeed, MovePass, MoveStep,
     ReadRights, record_name,
@@ -50,7 +51,8 @@ impl<'a> ResolvedBucket<'a> {
     /// For a request that is authorized.
     #[inline]
     pub(super) fn check_moved(&self, actions: Actions, key: Option<&str>) -> Result<(), OpError> {
-        let has_pass = || self.caller.request().headers.contains_key(moving::HEADER);
+        let has_pass =
+            || header_search::find(&self.caller.request().headers, moving::HEADER).is_some();
         if self.rules.is_moving || (actions.has_write() && has_pass()) {
             return self.check_gate(actions, key);
         }
