@@ -1,5 +1,7 @@
 //! Where keys without a bucket name are stored when several tenants share a server.
 
+use std::time::{Duration, Instant};
+
 use serde_json::json;
 
 use super::process::{fails, ok};
@@ -165,4 +167,26 @@ fn default_bucket_is_empty_before_its_first_write() {
         );
     }
     assert_eq!(world.get("/kv/v1/other").code(), "NoSuchBucket");
+}
+
+/// Otherwise, a caller could spell the keys of other tenants by trying prefixes.
+#[test]
+fn watch_of_a_missing_default_bucket_begins_whether_or_not_other_buckets_match_its_prefix() {
+    let world = World::start(&[]);
+    world.put("/kv/v1/demo/other", "1");
+    let opened = Instant::now();
+    let mut streams = ["x/", "y/"].map(|prefix| {
+        let mut stream = world.watch(&format!("kv?prefix={prefix}&watch=now"));
+        assert_eq!(stream.json()["type"], "token");
+        stream
+    });
+    assert_eq!(world.s3("PUT", "/kv", b"").0, 200);
+    world.put("/kv/v1/demo/x/secret", "1");
+    for stream in &mut streams {
+        assert_eq!(stream.json()["type"], "token");
+    }
+    assert!(
+        opened.elapsed() < Duration::from_secs(10),
+        "a watch sent only its periodic token"
+    );
 }

@@ -207,7 +207,19 @@ async fn look_out(kv: WeakErased<Inner>, id: GroupId) {
             group.note_watched();
         }
         let polled = match known {
-            Some(end) if is_urgent && group.is_remote() => group.poll_feed(&mut remote, end).await,
+            Some(end) if is_urgent && group.is_remote() => {
+                // A replica that lags has old changes for every poll. Only the first request after
+                // `clear`, and a poll without a change, prove that it is current.
+                if sure_at.elapsed() >= CONFIRM_INTERVAL {
+                    remote.clear();
+                    sure_at = looked_at;
+                }
+                let polled = group.poll_feed(&mut remote, end).await;
+                if polled == known {
+                    sure_at = clock::now();
+                }
+                polled
+            }
             _ => None,
         };
         let end = if polled.is_some() {

@@ -1,25 +1,30 @@
 //! Watches that begin before their bucket exists.
 //!
-//! Such a watch follows the changes of all buckets, and looks its own up after each page.
+//! Such a watch polls for its bucket. It follows the change feed only to advance its token.
 //!
 //! Always true:
 //! * its token advances only to a position after which the bucket was still missing, so the watch
 //!   that replaces it sees the first write;
-//! * it returns no changes, and reports its token at fixed intervals, whatever other buckets do.
+//! * no change wakes it, because the time of its responses would reveal the keys of other tenants.
 
 use std::time::Duration;
 
+use futures::future::Either;
 use minikv_base::env::clock;
+use minikv_base::env::task::race;
 use minikv_model::auth::caller::Caller;
 
 use super::{ObjectWatch, TOKEN_INTERVAL, WatchObjects, WatchToken, of_feed};
 use crate::ops::{OpContext, OpError, authorize};
 use crate::store::{BucketId, ChangeFilter};
+use crate::tenancy::bucket::BucketRef;
 
 /// No bucket has this ID. In a token, it stands for the next bucket of the watched name.
 pub(super) const NOT_CREATED: BucketId = BucketId(0);
-/// Limits the lookups while other buckets are busy.
-const LOOKUP_PAUSE: Duration = Duration::from_millis(50);
+/// The longest added delay of a new bucket's first event.
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(200);
+/// Keeps the token within the changes that a busy store retains.
+const ADVANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What an early watch has waited for.
 pub(crate) enum Awaited {
@@ -57,8 +62,8 @@ pub(crate) async fn watch_early(
         }
     };
     let filter = ChangeFilter {
-        bucket: None,
-        prefix: request.prefix.into(),
+        bucket: Some(NOT_CREATED),
+        ..ChangeFilter::default()
     };
     Ok(ObjectWatch {
         caller: caller.clone(),
@@ -88,11 +93,11 @@ impl ObjectWatch {
         loop {
             let before = self.token(self.follower.token().clone());
             if !is_first {
-                match clock::timeout_at(due, self.follower.next()).await {
-                    Err(_) => self.follower.skip_unwanted(),
-                    Ok(Ok(Some(_))) => {}
-                    Ok(Ok(None)) => return Ok(Awaited::Ended),
-                    Ok(Err(error)) => return Err(of_feed(error, &self.asked)),
+                let created = poll_for_bucket(ctx, &self.caller, &self.asked);
+                match clock::timeout(ADVANCE_INTERVAL, race(self.follower.next(), created)).await {
+                    Ok(Either::Left(Ok(None))) => return Ok(Awaited::Ended),
+                    Ok(Either::Left(Err(error))) => return Err(of_feed(error, &self.asked)),
+                    _ => self.follower.skip_unwanted(),
                 }
             }
             if self.has_expired(ctx) {
@@ -107,7 +112,19 @@ impl ObjectWatch {
             if clock::now() >= due {
                 return Ok(Awaited::Token(self.token(self.follower.token().clone())));
             }
-            clock::sleep(LOOKUP_PAUSE).await;
+        }
+    }
+}
+
+/// Returns when a lookup has another result than "no such bucket".
+async fn poll_for_bucket(ctx: &OpContext, caller: &Caller, bucket: &BucketRef) {
+    loop {
+        clock::sleep(LOOKUP_INTERVAL).await;
+        let found = authorize::find(ctx, &caller.again(), bucket)
+            .await
+            .map(drop);
+        if !matches!(found, Err(OpError::NoSuchBucket { .. })) {
+            return;
         }
     }
 }
