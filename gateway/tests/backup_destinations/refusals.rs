@@ -68,6 +68,10 @@ impl Provider {
 
     /// Moves the files whose paths contain `part` to Glacier.
     fn archive(&self, part: String, extension: &'static str) {
+        self.archive_in("GLACIER", part, extension);
+    }
+
+    fn archive_in(&self, class: &'static str, part: String, extension: &'static str) {
         let (key, address) = (self.vault.key.clone(), self.vault.server.s3.clone());
         let is_archived = move |text: &str| text.contains(&part) && text.contains(extension);
         *self.rule.lock() = Box::new(move |head| {
@@ -76,7 +80,7 @@ impl Provider {
                 let listing = &response[response.find("<ListBucketResult").unwrap()..];
                 let relabel = |entry: &str| {
                     let class = if is_archived(entry) {
-                        "GLACIER"
+                        class
                     } else {
                         "STANDARD"
                     };
@@ -90,6 +94,8 @@ impl Provider {
                 )
             } else if is_download(head) && is_archived(path(head)) {
                 fail(403, "InvalidObjectState")
+            } else if head.starts_with("HEAD ") && is_archived(path(head)) {
+                Action::Fail(200, "", "x-amz-archive-status: ARCHIVE_ACCESS\r\n".into())
             } else {
                 Action::Forward
             }
@@ -213,7 +219,17 @@ fn backup_that_is_archived_at_once_fails_and_prunes_nothing() {
     assert_eq!((provider.backups(), provider.last_backup()), (2, previous));
 }
 
-/// As in Intelligent-Tiering.
+#[test]
+fn files_in_an_archive_tier_of_intelligent_tiering_are_not_reused() {
+    for password in [None, PASSWORD] {
+        let provider = Provider::start(password);
+        provider.archive_in("INTELLIGENT_TIERING", provider.last_backup(), ".pack");
+        let warnings = provider.succeeds("backup s3://demo/vault");
+        assert!(warnings.contains("archived"), "{warnings}");
+        provider.succeeds(VERIFY);
+    }
+}
+
 #[test]
 fn schedule_replaces_archived_files_that_the_listing_does_not_show() {
     let provider = Provider::start(None);

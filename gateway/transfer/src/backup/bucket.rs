@@ -251,6 +251,16 @@ impl BackupBucket {
         }
     }
 
+    /// Uses HEAD, because a download would move the file to the most expensive tier.
+    pub async fn is_in_archive_tier(&self, file: &str) -> Result<bool, Failure> {
+        match self.connection.send(self.call(Method::HEAD, file)).await {
+            Ok((headers, _)) => Ok(headers.contains_key("x-amz-archive-status")),
+            // Another backup has pruned it.
+            Err(failure) if failure.exit == Exit::NotFound => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+
     /// Adds one page to `listing`, and returns the token of the next.
     async fn list_page(
         &self,
@@ -271,8 +281,11 @@ impl BackupBucket {
                 && let Ok(len) = line.text_of("Size").parse()
             {
                 listing.files.insert(file.to_owned(), len);
-                if ARCHIVE_CLASSES.contains(&line.text_of("StorageClass")) {
+                let class = line.text_of("StorageClass");
+                if ARCHIVE_CLASSES.contains(&class) {
                     listing.archived.insert(file.to_owned());
+                } else if class == "INTELLIGENT_TIERING" {
+                    listing.tiered.insert(file.to_owned());
                 }
             }
         }

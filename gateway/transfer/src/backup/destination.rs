@@ -31,6 +31,7 @@ use minikv_client::output::visible;
 /// objects.
 pub const MAX_FILE_BYTES: u64 = 4 << 30;
 const DAMAGED: &str = "BackupDamaged";
+const NOT_PERMITTED: &str = "BackupFileNotPermitted";
 
 /// Paths within the destination, and their lengths.
 pub type Files = BTreeMap<String, u64>;
@@ -40,6 +41,8 @@ pub struct Listing {
     pub files: Files,
     /// Those of them that must be retrieved before they can be read.
     pub archived: BTreeSet<String>,
+    /// Those in Intelligent-Tiering, for which a listing does not show whether they are archived.
+    pub tiered: BTreeSet<String>,
 }
 
 pub enum BackupStorage {
@@ -78,7 +81,19 @@ pub fn is_damage(failure: &Failure) -> bool {
 
 /// Whether a new backup should do without the file, because waiting would not make it readable.
 pub(crate) fn is_unusable(failure: &Failure) -> bool {
-    is_damage(failure) || is_archived(failure)
+    is_damage(failure) || is_archived(failure) || failure.code.as_deref() == Some(NOT_PERMITTED)
+}
+
+/// Marks the failure to read a file of a directory. A file that only this user may not read is intact.
+fn classify_read(mut failure: Failure, cause: &io::Error) -> Failure {
+    if cause.kind() == ErrorKind::PermissionDenied {
+        failure.code = Some(NOT_PERMITTED.to_owned());
+        failure.fix("run the command as the owner of the backup's files")
+    } else if is_file_error(cause) {
+        as_damage(failure)
+    } else {
+        failure
+    }
 }
 
 /// The damage, if a failure of `read_raw` proves that the bytes do not exist.
@@ -206,8 +221,8 @@ async fn on_file<T: Send + 'static>(
     task::blocking(move || {
         work(&path).map_err(|cause| {
             let failure = Failure::io(format!("cannot {verb} {}", path.display()), &cause);
-            if verb == "read" && is_file_error(&cause) {
-                as_damage(failure)
+            if verb == "read" {
+                classify_read(failure, &cause)
             } else {
                 failure
             }
@@ -300,4 +315,20 @@ fn list_entry(entry: &fs::DirEntry, name: &str) -> io::Result<Files> {
         File::open(entry.path())?;
     }
     Ok(Files::from([(name.to_owned(), found.len())]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_of_another_user_is_not_damage_and_is_not_reused() {
+        let read = |code: rustix::io::Errno| {
+            let cause = io::Error::from(code);
+            classify_read(Failure::io("cannot read".to_owned(), &cause), &cause)
+        };
+        let denied = read(rustix::io::Errno::ACCESS);
+        assert!(!is_damage(&denied) && is_unusable(&denied));
+        assert!(is_damage(&read(rustix::io::Errno::IO)));
+    }
 }

@@ -241,7 +241,18 @@ impl BackupDestination {
                 .map(|(name, len)| (plain(name), plain_len(len)))
                 .collect(),
             archived: listing.archived.into_iter().map(plain).collect(),
+            tiered: listing.tiered.into_iter().map(plain).collect(),
         })
+    }
+
+    /// See `Listing::tiered`.
+    pub async fn is_in_archive_tier(&self, file: &str) -> Result<bool, Failure> {
+        match &self.storage {
+            BackupStorage::Bucket(bucket) => {
+                bucket.is_in_archive_tier(&self.stored_name(file)).await
+            }
+            BackupStorage::Dir(_) => Ok(false),
+        }
     }
 }
 

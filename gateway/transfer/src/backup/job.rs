@@ -101,7 +101,6 @@ impl<'a> BackupJob<'a> {
         let mut verified = false;
         if taken.is_restorable() && self.is_verification_due() {
             match self.verify(&taken.manifest).await {
-                // Only reading shows that a file is in an archive tier of Intelligent-Tiering.
                 Err(failure) if is_unusable(&failure) => {
                     self.output
                         .hint(&failure.what, "the data is being copied again now");

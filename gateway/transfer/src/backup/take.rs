@@ -6,7 +6,7 @@
 //!   and lets the next backup resume where this one stopped;
 //! * the backup is finished only if its rows match the groups' digests and every file that it
 //!   references exists;
-//! * files that are listed as archived are not reused.
+//! * archived files are not reused.
 //!
 //! All state belongs to the main thread. Work on the data itself runs on other threads.
 
@@ -298,6 +298,15 @@ impl RunningBackup<'_> {
         Ok(backups.pop().map(|backup| backup.name))
     }
 
+    async fn in_archive_tier(&self, files: BTreeSet<String>) -> Result<Vec<String>, Failure> {
+        let checks = stream::iter(files).map(|file| async move {
+            let is_archived = self.destination.is_in_archive_tier(&file).await?;
+            Ok::<_, Failure>(is_archived.then_some(file))
+        });
+        let found: Vec<_> = read_ahead_unordered(checks, PARALLEL, Outputs::try_collect).await?;
+        Ok(found.into_iter().flatten().collect())
+    }
+
     /// Loads the newest finished backup unless this one is `full`, and takes over the progress of the
     /// unfinished ones that began after it.
     async fn earlier(&self, plan: BackupPlan<'_>) -> Result<EarlierBackups, Failure> {
@@ -313,8 +322,10 @@ impl RunningBackup<'_> {
         let (runs, ended) = self.unfinished_runs(newest.as_ref()).await?;
         let Listing {
             mut files,
-            archived,
+            mut archived,
+            tiered,
         } = self.destination.list(DATA).await?;
+        archived.extend(self.in_archive_tier(tiered).await?);
         let mut packs = pages.iter().flat_map(|page| &page.packs);
         if packs.any(|(file, _)| archived.contains(file)) {
             self.output.hint(

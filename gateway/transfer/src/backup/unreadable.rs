@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn bad_sector_is_damage_but_a_lost_file_server_is_not() {
-        for code in [Errno::IO, Errno::ACCESS, Errno::BADMSG, Errno::ISDIR] {
+        for code in [Errno::IO, Errno::BADMSG, Errno::ISDIR] {
             assert!(is_file_error(&io::Error::from(code)), "{code}");
         }
         for code in [Errno::TIMEDOUT, Errno::STALE, Errno::NOTCONN, Errno::MFILE] {
