@@ -51,6 +51,16 @@ pub(crate) async fn watch_early(
     caller: &Caller,
     request: WatchObjects,
 ) -> Result<ObjectWatch, OpError> {
+    watch_without_bucket(ctx, caller, request, Some(NOT_CREATED)).await
+}
+
+/// Follows the changes of `followed`, or of every tenant's buckets. Nothing is authorized here.
+pub(super) async fn watch_without_bucket(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: WatchObjects,
+    followed: Option<BucketId>,
+) -> Result<ObjectWatch, OpError> {
     let watcher = ctx.inner.pages.admit_watcher(caller.tenant)?;
     let after = match request.after {
         None => early_token(ctx).await?,
@@ -62,8 +72,8 @@ pub(crate) async fn watch_early(
         }
     };
     let filter = ChangeFilter {
-        bucket: Some(NOT_CREATED),
-        ..ChangeFilter::default()
+        bucket: followed,
+        prefix: request.prefix.into(),
     };
     Ok(ObjectWatch {
         caller: caller.clone(),

@@ -19,7 +19,7 @@ use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::auth::suspension::AccessKind;
 use minikv_model::object::event_object::{EventObject, lacks_record};
 
-use super::early::watch_early;
+use super::early::watch_without_bucket;
 use super::{
     ObjectWatch, TOKEN_INTERVAL, WatchObjects, hide_details, open_for_watching, retrying,
     watch_objects,
@@ -81,7 +81,7 @@ pub async fn listen(
         Some(bucket) => (vec![bucket], watch_objects(ctx, caller, request).await?),
         None => (
             open_all(ctx, caller).await?,
-            watch_early(ctx, caller, request).await?,
+            watch_without_bucket(ctx, caller, request, None).await?,
         ),
     };
     let mut prepares_buckets = true;
