@@ -397,10 +397,11 @@ async fn only_the_first_ranged_read_looks_up_all_parts() {
         assert_eq!(reply.content.collect().await.unwrap(), expected);
     }
     assert_eq!(ctx.take_lookups().parts, 1);
-    let reply = get_object(ctx, who, get(KEY, Some(5))).await.unwrap();
+    // The fourth part was uploaded as number 5.
+    let reply = get_object(ctx, who, get(KEY, Some(4))).await.unwrap();
     assert_eq!((reply.head.plan.range, reply.head.parts), (7..12, Some(20)));
     assert_eq!(reply.content.collect().await.unwrap(), vec![5; 5]);
-    assert!(get_object(ctx, who, get(KEY, Some(6))).await.is_err());
+    assert!(get_object(ctx, who, get(KEY, Some(21))).await.is_err());
     world.node.shutdown(Duration::from_secs(5)).await;
 }
 

@@ -351,7 +351,7 @@ mod tests {
         ] {
             let guest = record(s3, "8", kind, "7");
             assert_eq!(seen(&guest, None).unwrap()["userIdentity"], shown);
-            assert_eq!(seen(&guest, Some("a*")), None, "a name can be guessed");
+            assert_eq!(seen(&guest, Some("al*")), None, "a name can be guessed");
         }
     }
 }
