@@ -38,11 +38,14 @@ class Cell:
     figure: str
     load: str
     needs_storage: bool = False
+    # The first server should take at most this share of the CPU time of the best other one.
+    target: float | None = None
 
 
 CELLS = {
     "put": Cell("PUT 4 KiB, ms", PER_OPERATION, "--op put --size 4KiB --concurrency 64"),
     "get": Cell("GET 4 KiB, ms", PER_OPERATION, "--op get --size 4KiB --concurrency 64"),
+    "range": Cell("GET 4 KiB of 32 MiB, ms", PER_OPERATION, "--op get --size 32MiB --range 4KiB --concurrency 64 --objects 4", True, 0.25),
     "head": Cell("HEAD, ms", PER_OPERATION, "--op stat --size 4KiB --concurrency 64"),
     "delete": Cell("DELETE, ms", PER_OPERATION, "--op delete --size 1KiB --concurrency 64 --objects 10000 --count 10000", True),
     "list": Cell("LIST 1000, ms", PER_OPERATION, "--op list --size 1KiB --concurrency 16 --objects 5000", True),
@@ -102,18 +105,23 @@ def main() -> None:
     args = parser.parse_args()
     servers = {server.partition("=")[0]: server for server in args.servers}
     print("| CPU (ratio to the first); operations per second | " + " | ".join(servers) + " |\n" + "|---" * (len(servers) + 1) + "|")
+    verdicts = []
     for cell in (CELLS[name] for name in args.cell or CELLS):
         with ExitStack() as stack:
             able = (name for name in servers if not (cell.needs_storage and name == "ideal"))
             started = {name: stack.enter_context(running(servers[name])) for name in able}
             rounds = [{name: measure(name, at, cell, args.seconds, args.region) for name, at in started.items()} for _ in range(args.rounds)]
         columns = dict.fromkeys(servers, "")
-        first = 0.0
+        costs = []
         for name in started:
             cpu, rate = (statistics.median(one[name][at] for one in rounds) for at in (0, 1))
-            first = first or cpu
-            columns[name] = f"{cpu:.3g} ({cpu / first:.2f}); {rate:,.{0 if rate >= 10 else 2}f}"
+            costs.append(cpu)
+            columns[name] = f"{cpu:.3g} ({cpu / costs[0]:.2f}); {rate:,.{0 if rate >= 10 else 2}f}"
         print(f"| {cell.title} | " + " | ".join(columns.values()) + " |", flush=True)
+        if cell.target and len(costs) > 1:
+            verdicts.append(f"{cell.title}: {costs[0] / min(costs[1:]):.2f} times the best other server; the target is {cell.target}")
+    for verdict in verdicts:
+        print(f"\n{verdict}")
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 
 from cluster import ACCESS, ENVIRONMENT, SECRET, Store, local_store, spawn, start_garage
+from compare import CELLS
 from harness import free_port, responds
 from shared import chart, launcher
 from shared.launcher import (
@@ -51,14 +52,14 @@ def start_peer(name: str, stack: ExitStack, home: Path) -> Store:
     return Store([f"http://{address}"], [pid])
 
 
-def operations() -> None:
+def operations(*options: str) -> None:
     servers = [f"minikv={MINIKV}"]
     with ExitStack() as stack:
         for name in (name for name in PEERS if name != "etcd"):
             home = stack.enter_context(scratch())
             store = start_peer(name, stack, home)
             servers.append(f"{name}={store.urls[0]},{store.pids[0]},{ACCESS},{SECRET}")
-        run("compare", *servers, "--rounds=1")
+        run("compare", *servers, "--rounds=1", *options)
 
 
 SECTIONS: dict[str, Callable[[], None]] = {
@@ -86,12 +87,14 @@ def draw_chart() -> None:
 def main() -> None:
     parser = argparse.ArgumentParser("bench/run.sh tables", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", action="append", choices=SECTIONS, help="print only this table; may be repeated")
+    parser.add_argument("--row", action="append", choices=CELLS, help="print only this row of the table `operations`; may be repeated")
     parser.add_argument("--chart", action="store_true", help="only redraw the README's chart from the published table; needs no build")
     arguments = parser.parse_args()
     if arguments.chart:
         draw_chart()
         return
-    names = arguments.only or SECTIONS
+    sections = SECTIONS | {"operations": partial(operations, *(f"--cell={row}" for row in arguments.row or []))}
+    names = arguments.only or (["operations"] if arguments.row else sections)
     models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text()) or [os.uname().machine]
     memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     print(f"{os.cpu_count()} cores of {models[0]}, {memory_gib:.0f} GiB of memory; peers: {', '.join(PEERS) or 'none'}")
@@ -99,7 +102,7 @@ def main() -> None:
     for name in names:
         print(f"\n## {name}\n", flush=True)
         try:
-            SECTIONS[name]()
+            sections[name]()
         except subprocess.CalledProcessError:
             failed.append(name)
     if failed:
