@@ -34,7 +34,7 @@ use minikv_storage::engine::block::{BlockKind, crc32c, seal, u32_at, u64_at};
 use minikv_storage::engine::incoming::{IncomingCheckpoint, ReceivedCheckpoint};
 use minikv_storage::engine::manifest::EngineManifest;
 use minikv_storage::engine::{EngineError, RowIter, View, digest};
-use minikv_storage::log::{CompleteUpTo, EntryPart, Log, LogOptions, Position, Stream};
+use minikv_storage::log::{CompleteUpTo, EntryPart, FoundItem, Log, LogOptions, Position, Stream};
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -186,7 +186,7 @@ async fn write_segment(disk: &dyn Disk, part: &[u8]) -> bool {
 }
 
 /// The segment and offset up to which the location index is complete, then segments. If the log opens,
-/// each entry is either readable or reported as damaged.
+/// each entry is either readable or reported as damaged, and a part of a frame matches the whole.
 fn log_segments(data: &[u8]) {
     let parts = parts(data);
     let complete = u32_at(parts[0], 0);
@@ -210,10 +210,20 @@ fn log_segments(data: &[u8]) {
         for part in &parts[1..] {
             are_files_whole &= write_segment(&*env.disk, part).await;
         }
-        let opened = Log::open(&env, dir, options, complete, &mut |_| {}).await;
+        let mut items = Vec::new();
+        let opened = Log::open(&env, dir, options, complete, &mut |found| items.push(found)).await;
         let Ok((log, recovered)) = opened else {
             return;
         };
+        for FoundItem { item, location } in items.into_iter().take(32) {
+            for at in [0, location.len.saturating_sub(1)] {
+                if let Some(part) = log.read_part(location, &item, at..at + 1).await
+                    && let Ok(whole) = log.read(location, &item).await
+                {
+                    assert_eq!(part, whole[at as usize..=at as usize], "{item}");
+                }
+            }
+        }
         for (group, state) in recovered.groups {
             let damage = log.group_damage(group);
             let last = state.last.map_or(0, |id| id.index);

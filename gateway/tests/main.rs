@@ -55,6 +55,7 @@ mod replication;
 mod rewind;
 mod rust_library;
 mod secrets;
+mod small_ranges;
 mod sso;
 mod standby;
 mod summary;

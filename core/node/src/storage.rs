@@ -24,6 +24,7 @@ use minikv_cluster::replica::peers::Peers;
 use minikv_cluster::replica::snapshot_receiver::SnapshotDir;
 use minikv_cluster::replica::{AppliedMark, CheckpointLimits, Replica};
 use minikv_cluster::store::{LocalStore, UncheckedItems};
+use minikv_state::cluster_version::ClusterVersion;
 use minikv_storage::engine::block_cache::BlockCache;
 use minikv_storage::engine::budget::OverlayBudget;
 use minikv_storage::engine::database_engine::{DatabaseEngine, DatabaseOptions};
@@ -45,7 +46,7 @@ use minikv_storage::mirror::MAX_LAG;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::boot::identity::{Identity, stored_node};
+use super::boot::identity::{Identity, stored_node, stored_version};
 use super::cluster::hosted_file::HostedGroups;
 use super::owner_mark::DirectoryOwner;
 use super::{EngineKind, NodeOptions, StartError};
@@ -147,6 +148,7 @@ impl Storage {
                 let (cluster, node) = (stored.cluster, stored.node);
                 DirectoryOwner { cluster, node }.check(&*env.disk, dir, stored.data_groups)?;
             }
+            let version = stored_version(&*env.disk, dir)?;
             let limits = &options.limits;
             let space = env
                 .disk
@@ -241,7 +243,7 @@ impl Storage {
                     _ => store.damage.note_spot(damage.to_string()),
                 }
             }
-            Ok(Storage {
+            let storage = Storage {
                 log,
                 store,
                 cache,
@@ -250,8 +252,17 @@ impl Storage {
                 recovered,
                 disk: env.disk.clone(),
                 leader_memories: Mutex::default(),
-            })
+            };
+            storage.use_formats_of(version.unwrap_or(ClusterVersion::FIRST));
+            Ok(storage)
         })
+    }
+
+    /// Starts writing the local formats of a version, once no older build needs to open the directory.
+    pub(super) fn use_formats_of(&self, version: ClusterVersion) {
+        if version >= ClusterVersion::V20 {
+            self.log.enable_block_checksums();
+        }
     }
 
     /// The `LeaderMemory` that all `Group`s with this ID share.

@@ -24,7 +24,7 @@
 //!   version 17  spare stages
 //!   version 18  bucket snapshots
 //!   version 19  suspended tenants
-//!   version 20  moves from MinIO
+//!   version 20  moves from MinIO; block checksums in the frames of the log
 //!                receipts; renewals in transactions; sequences of writes
 //!                shared checks, reservations and positions of transactions (`txn_order`)
 //!                MinIO's lifecycle actions (`Expire.ends_history`, `Expire.under_marker`)

@@ -546,6 +546,11 @@ pub mod frame_stored {
 pub struct FetchFrame {
     #[prost(message, optional, tag = "1")]
     pub name: ::core::option::Option<FrameName>,
+    /// The wanted bytes of the frame. If `len` is 0, all of them. Release 0.6 always returns all.
+    #[prost(uint32, tag = "2")]
+    pub offset: u32,
+    #[prost(uint32, tag = "3")]
+    pub len: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchPayload {

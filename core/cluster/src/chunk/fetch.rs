@@ -8,6 +8,7 @@
 //! * a replica that has recently failed to respond is tried last. A dead replica costs a reader one
 //!   timeout, not one per frame or group.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +26,7 @@ use super::receive::{name_of, named};
 use crate::group::Group;
 use crate::replica::peers::PeerError;
 use crate::store::ReadItemError;
+use crate::store::frames::FramePart;
 
 const MEMBER_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -52,12 +54,12 @@ pub enum NotFetched {
 }
 
 /// Tries the replicas one after another. `first` selects where to start, which spreads requests
-/// over all replicas.
+/// over all replicas. The data must have one of the lengths `lens`, if they are known.
 fn from_any(
     group: &Group,
     first: u64,
     what: peer_request::What,
-    len: Option<usize>,
+    lens: Option<[usize; 2]>,
 ) -> BoxFuture<'_, Result<Bytes, NotFetched>> {
     Box::pin(async move {
         let peers = group.peers.as_ref();
@@ -83,7 +85,7 @@ fn from_any(
             };
             match fetched.bytes {
                 Some(bytes)
-                    if len.is_none_or(|len| bytes.len() == len)
+                    if lens.is_none_or(|lens| lens.contains(&bytes.len()))
                         && crc64(&bytes) == fetched.crc64 =>
                 {
                     return Ok(bytes);
@@ -105,10 +107,46 @@ pub async fn frame(
     frame: u32,
     len: usize,
 ) -> Result<Bytes, NotFetched> {
-    let name = name_of(chunk, frame);
-    let what = peer_request::What::FetchFrame(peer::FetchFrame { name: Some(name) });
     let first = chunk.stage.index + u64::from(chunk.ordinal);
-    from_any(group, first, what, Some(len)).await
+    from_any(
+        group,
+        first,
+        frame_request(chunk, frame, 0..0),
+        Some([len; 2]),
+    )
+    .await
+}
+
+/// Fetches the wanted bytes of a frame from another replica.
+pub(super) async fn frame_part(
+    group: &Group,
+    chunk: &ChunkId,
+    part: &FramePart,
+) -> Result<Bytes, NotFetched> {
+    let wanted = if part.is_whole() {
+        0..0
+    } else {
+        part.wanted.clone()
+    };
+    let what = frame_request(chunk, part.at.frame, wanted);
+    let first = chunk.stage.index + u64::from(chunk.ordinal);
+    // Release 0.6 responds with the whole frame.
+    let lens = [part.wanted.len(), part.frame_len as usize];
+    let bytes = from_any(group, first, what, Some(lens)).await?;
+    Ok(if bytes.len() == part.wanted.len() {
+        bytes
+    } else {
+        part.slice(&bytes)
+    })
+}
+
+/// `0..0` requests the whole frame.
+fn frame_request(chunk: &ChunkId, frame: u32, wanted: Range<u32>) -> peer_request::What {
+    peer_request::What::FetchFrame(peer::FetchFrame {
+        name: Some(name_of(chunk, frame)),
+        offset: wanted.start,
+        len: wanted.end - wanted.start,
+    })
 }
 
 /// Fetches inline data from another replica and verifies it end to end.
@@ -131,7 +169,7 @@ pub async fn inline(
         piece: Some(piece),
         whole: false,
     });
-    let bytes = from_any(group, payload.index, what, Some(len as usize)).await?;
+    let bytes = from_any(group, payload.index, what, Some([len as usize; 2])).await?;
     match crc64(&bytes) == checksum {
         true => Ok(bytes),
         false => Err(NotFetched::NobodyHasThem),
@@ -155,7 +193,7 @@ pub async fn payload(
         piece: Some(piece),
         whole: true,
     });
-    from_any(group, payload.index, what, len).await
+    from_any(group, payload.index, what, len.map(|len| [len; 2])).await
 }
 
 /// Fetches a frame or a whole payload of any length from another replica.
@@ -163,14 +201,13 @@ pub async fn item(group: &Group, item: LogItem) -> Result<Bytes, NotFetched> {
     match item {
         LogItem::Payload(id) => payload(group, id, None).await,
         LogItem::Frame { chunk, frame } => {
-            let name = Some(name_of(&chunk, frame));
-            let what = peer_request::What::FetchFrame(peer::FetchFrame { name });
+            let what = frame_request(&chunk, frame, 0..0);
             from_any(group, chunk.stage.index, what, None).await
         }
     }
 }
 
-/// Serves another replica's request for a frame.
+/// Serves another replica's request for all or part of a frame.
 pub async fn frame_for_peer(
     group: &Group,
     asked: peer::FetchFrame,
@@ -182,7 +219,19 @@ pub async fn frame_for_peer(
     minikv_base::planted!("repaired-bytes-not-verified" => if let Some(bytes) = unverified(group, item).await {
         return answer(group, item, Ok(bytes));
     });
-    answer(group, item, group.replica.store.read_item(item).await)
+    let store = &group.replica.store;
+    if asked.len == 0 {
+        return answer(group, item, store.read_item(item).await);
+    }
+    let wanted = asked.offset..asked.offset.saturating_add(asked.len);
+    if let Some(bytes) = store.read_part(item, wanted.clone()).await {
+        return answer(group, item, Ok(bytes));
+    }
+    let wanted = wanted.start as usize..wanted.end as usize;
+    match store.read_item(item).await {
+        Ok(whole) if whole.len() < wanted.end => Ok(peer::Fetched::default()),
+        read => answer(group, item, read.map(|whole| whole.slice(wanted))),
+    }
 }
 
 /// Serves another replica's request for all or part of a payload.

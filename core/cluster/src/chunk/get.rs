@@ -187,9 +187,7 @@ async fn frame_or_packed(
     let at = match reader.packed() {
         Some(at) => at,
         None => match frame(group, &reader.run, piece, source).await {
-            Ok(frame) => {
-                return Ok(frame.slice(piece.wanted.start as usize..piece.wanted.end as usize));
-            }
+            Ok(bytes) => return Ok(bytes),
             Err(fault) => match reader.relocate(group).await {
                 Ok(Some(at)) => at,
                 Ok(None) => return Err(fault),
@@ -202,7 +200,7 @@ async fn frame_or_packed(
     Box::pin(reader.read(group, at, piece.range_in(&reader.run))).await
 }
 
-/// Reads a frame from the local disk or from another replica.
+/// Reads the wanted bytes of a frame from the local disk or from another replica.
 async fn frame(
     group: &Group,
     run: &ChunkRun,
@@ -210,25 +208,35 @@ async fn frame(
     source: ReadSource,
 ) -> Result<Bytes, ReadItemError> {
     let store = &group.replica.store;
-    let read = store
-        .read_frame_from(run, piece.at, piece.frame_len, source)
-        .await;
-    minikv_base::planted!("reads-ask-nobody" => return read);
-    let fault = match read {
-        Err(fault) if group.peers.is_some() => fault,
-        read => return read,
-    };
     let chunk = ChunkId {
         vshard: run.vshard,
         stage: run.stage,
         ordinal: piece.at.chunk,
+    };
+    if !piece.is_whole() && matches!(source, ReadSource::Cache) {
+        let item = LogItem::Frame {
+            chunk,
+            frame: piece.at.frame,
+        };
+        if let Some(bytes) = store.read_part(item, piece.wanted.clone()).await {
+            return Ok(bytes);
+        }
+    }
+    let read = store
+        .read_frame_from(run, piece.at, piece.frame_len, source)
+        .await
+        .map(|frame| piece.slice(&frame));
+    minikv_base::planted!("reads-ask-nobody" => return read);
+    let fault = match read {
+        Err(fault) if group.peers.is_some() => fault,
+        read => return read,
     };
     // Queue the repair first, so that it happens even if no replica responds now. A remote group
     // has no local copy to repair.
     if !group.is_remote() {
         group.replica.repair_queue.push_damaged_run(run.clone());
     }
-    let fetched = fetch::frame(group, &chunk, piece.at.frame, piece.frame_len as usize).await;
+    let fetched = fetch::frame_part(group, &chunk, piece).await;
     fetched.map_err(|why| not_here(group, fault, why))
 }
 

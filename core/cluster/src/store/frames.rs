@@ -43,6 +43,15 @@ pub struct FramePart {
 }
 
 impl FramePart {
+    pub(crate) fn is_whole(&self) -> bool {
+        self.wanted == (0..self.frame_len)
+    }
+
+    /// The wanted bytes of a frame of `frame_len` bytes.
+    pub(crate) fn slice(&self, frame: &Bytes) -> Bytes {
+        frame.slice(self.wanted.start as usize..self.wanted.end as usize)
+    }
+
     /// The wanted bytes as offsets in the run.
     pub(crate) fn range_in(&self, run: &ChunkRun) -> Range<u64> {
         let chunk = u64::from(self.at.chunk) * u64::from(run.chunk_size);

@@ -16,11 +16,13 @@
 //! splitting a body into frames (`frames`).
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use minikv_base::ids::{ChunkId, GroupId, PayloadId, StageId, VShard};
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
@@ -458,6 +460,19 @@ impl LocalStore {
             return Err(self.damaged(item, what));
         }
         Ok(content)
+    }
+
+    /// Reads a small part of a frame without the rest, if it can (`Log::read_part`). If not, the caller
+    /// reads the whole frame, which also finds and reports any damage.
+    pub(crate) fn read_part(
+        &self,
+        item: LogItem,
+        wanted: Range<u32>,
+    ) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            let location = self.locations.get(&item).ok()??;
+            self.log.read_part(location, &item, wanted).await
+        })
     }
 
     /// Reads a whole frame of a run.

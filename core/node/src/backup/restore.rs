@@ -275,6 +275,7 @@ impl Restore {
                 return Err(error);
             }
         };
+        storage.use_formats_of(version);
         let mut restore = Restore {
             env,
             options: options.clone(),

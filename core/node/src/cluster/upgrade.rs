@@ -351,7 +351,7 @@ pub(super) async fn keep(
 ) -> Result<ClusterVersion, HostError> {
     let newest = host.options.newest_version;
     if version > ClusterVersion::FIRST && version <= newest {
-        let host = host.clone();
+        let (storage, host) = (&host.storage, host.clone());
         // Run on a dedicated thread, because this writes files.
         let kept = task::spawn_thread("version", async move {
             // Small files are written by one task at a time.
@@ -359,6 +359,7 @@ pub(super) async fn keep(
             identity::raise_format(&*host.storage.disk, &host.options.data_dir, version).await
         });
         kept.await??;
+        storage.use_formats_of(version);
     }
     Ok(newest)
 }

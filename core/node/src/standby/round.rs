@@ -179,6 +179,7 @@ impl Standby {
         report: &mut RoundReport,
     ) -> Result<Journal, StandbyError> {
         self.check_lineage(primary, point).await?;
+        self.storage.use_formats_of(point.version);
         self.marker.has_garbage = true;
         self.save().await?;
         in_time(primary.save_keyring()).await?;

@@ -18,6 +18,7 @@ pub(crate) mod mirror;
 pub(crate) mod put_round;
 pub(crate) mod quota;
 pub(crate) mod raft;
+pub(crate) mod ranges;
 pub(crate) mod read;
 pub(crate) mod receipts;
 pub(crate) mod recover_drives;

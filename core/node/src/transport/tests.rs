@@ -275,7 +275,10 @@ fn queued_transfer_is_sent_after_an_earlier_one_and_never_after_its_cancellation
                 frame,
                 ..Default::default()
             });
-            let what = peer_request::What::FetchFrame(peer::FetchFrame { name });
+            let what = peer_request::What::FetchFrame(peer::FetchFrame {
+                name,
+                ..Default::default()
+            });
             let timeout = Duration::from_secs(2);
             task::spawn(transport.peers().ask(NodeId(2), GroupId(1), what, timeout))
         };

@@ -91,6 +91,7 @@ impl Request {
             Request::Peer(peer_request::What::StoreFrame(frame)) => {
                 (Resource::FrameWrites, frame.bytes.len())
             }
+            // Also for a part of a frame, because the peer may have to read or send all of it.
             Request::Peer(peer_request::What::FetchFrame(_)) => (Resource::FrameReads, FRAME_BYTES),
             Request::Peer(peer_request::What::FetchPayload(fetch)) => {
                 (Resource::PayloadReads, fetch.piece?.len as usize)

@@ -65,7 +65,8 @@ impl SegmentInfo {
     }
 }
 
-/// The size of `items` items that total `bytes`, including record overhead.
+/// The size of `items` items that total `bytes`, including record overhead. Block checksums, about
+/// 0.025% of a frame, are not counted.
 pub fn packed_len(bytes: u64, items: u64) -> u64 {
     bytes + items * (record::padded(0, 0) + batch::ROW + 7) as u64
 }
@@ -163,12 +164,15 @@ pub(super) async fn empty(
             }
         }
         let _permit = shared.admission.admit(Stream::Blob, bytes).await?;
-        let drafts = step.iter().map(|(item, _, payload)| {
-            let subject = match *item {
-                LogItem::Payload(id) => RecordSubject::MovedPayload { id },
-                LogItem::Frame { chunk, frame } => RecordSubject::MovedFrame { chunk, frame },
-            };
-            Draft::new(subject, Default::default(), payload.clone())
+        let drafts = step.iter().map(|(item, _, payload)| match *item {
+            LogItem::Payload(id) => Draft::new(
+                RecordSubject::MovedPayload { id },
+                Default::default(),
+                payload.clone(),
+            ),
+            LogItem::Frame { chunk, frame } => {
+                shared.frame_draft(RecordSubject::MovedFrame { chunk, frame }, payload.clone())
+            }
         });
         let written = append_items(shared, drafts.collect())?.await;
         let written = written.unwrap_or(Err(LogError::Closed))?;

@@ -199,6 +199,21 @@ fn blob() -> Vec<u8> {
     )
 }
 
+/// Two blocks, with a few words across their boundary.
+fn long_frame() -> Bytes {
+    let words = b"end of block 0, block 1";
+    [&vec![0; (16 << 10) - 16][..], words].concat().into()
+}
+
+fn blob_with_block_checksums() -> Vec<u8> {
+    let (chunk, frame) = (chunk(), 1);
+    let frame = Draft::with_block_checksums(RecordSubject::Frame { chunk, frame }, long_frame());
+    segment(
+        Stream::Blob,
+        &[(batch::OPENING, vec![]), (0, vec![frame]), (0, vec![])],
+    )
+}
+
 fn golden(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("src/log/golden")
@@ -245,7 +260,11 @@ fn stored(name: &str, today: &[u8]) -> String {
 
 #[test]
 fn current_writer_produces_the_golden_bytes() {
-    for (name, today) in [("meta_v1.hex", meta()), ("blob_v1.hex", blob())] {
+    for (name, today) in [
+        ("meta_v1.hex", meta()),
+        ("blob_v1.hex", blob()),
+        ("blob_v1_blocks.hex", blob_with_block_checksums()),
+    ] {
         assert_eq!(to_hex(&today), stored(name, &today), "{name}");
     }
 }
@@ -323,5 +342,32 @@ fn current_reader_reads_the_golden_files() {
             (frame(2), "a moved frame"),
         ];
         assert_eq!(read, expected.map(|(item, bytes)| (item, bytes.into())));
+    });
+}
+
+#[test]
+fn golden_frame_with_block_checksums_is_read_whole_and_in_parts() {
+    let disk = tests::harness::disk(1);
+    let dir = tests::harness::dir();
+    disk.plant_dir(dir).unwrap();
+    for (stream, name, today) in [
+        (Stream::Meta, "meta_v1.hex", meta()),
+        (
+            Stream::Blob,
+            "blob_v1_blocks.hex",
+            blob_with_block_checksums(),
+        ),
+    ] {
+        let path = dir.join(Segment::name(stream, 1));
+        disk.plant(path, &of_hex(&stored(name, &today))).unwrap();
+    }
+    tests::harness::reopen(&disk, async |opened| {
+        assert_eq!(opened.recovered.damage, []);
+        let FoundItem { item, location } = opened.seen.last().unwrap();
+        assert_eq!(opened.log.read(*location, item).await, Ok(long_frame()));
+        let part = opened
+            .log
+            .read_part(*location, item, 16 << 10..location.len);
+        assert_eq!(part.await.unwrap(), "block 1");
     });
 }

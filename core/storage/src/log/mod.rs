@@ -32,6 +32,7 @@
 
 mod admission;
 mod batch;
+mod block_checksums;
 mod catalog;
 mod checksum;
 mod compaction;

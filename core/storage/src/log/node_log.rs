@@ -3,6 +3,7 @@
 //! Elsewhere: entries, votes and purges of a group (`groups`).
 
 use std::future::Future;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -213,6 +214,14 @@ impl Log {
 
     // ---- items
 
+    /// Stores the frames that are written or moved from now on with the checksums that `read_part`
+    /// needs.
+    pub fn enable_block_checksums(&self) {
+        self.shared
+            .writes_block_checksums
+            .store(true, Ordering::Relaxed);
+    }
+
     /// Queues frames. The future returns their locations once they are durable. Record the
     /// locations, then drop the hold.
     pub fn append_frames(
@@ -234,7 +243,9 @@ impl Log {
         }: Frame,
         until_written: Box<dyn Send>,
     ) -> impl Future<Output = Result<WrittenItems, LogError>> + Send + 'static {
-        let draft = Draft::new(RecordSubject::Frame { chunk, frame }, Bytes::new(), bytes);
+        let draft = self
+            .shared
+            .frame_draft(RecordSubject::Frame { chunk, frame }, bytes);
         let (sender, written) = oneshot::channel();
         let queued = self.check_len(draft.len()).and_then(|()| {
             self.shared.stream(Stream::Blob).queue.push(|ticket| Job {
@@ -275,7 +286,9 @@ impl Log {
             bytes,
         } in frames
         {
-            let draft = Draft::new(RecordSubject::Frame { chunk, frame }, Bytes::new(), bytes);
+            let draft = self
+                .shared
+                .frame_draft(RecordSubject::Frame { chunk, frame }, bytes);
             self.check_len(draft.len())?;
             drafts.push(draft);
         }
@@ -304,6 +317,17 @@ impl Log {
     /// Reads and verifies an item. It does not block the thread.
     pub async fn read(&self, location: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
         reader::read(&self.shared, location, item).await
+    }
+
+    /// Reads and verifies only the blocks of a frame that hold `wanted`. Returns `None` if the frame has
+    /// no block checksums, if most of it is wanted, and after any failure. Use `read` then.
+    pub async fn read_part(
+        &self,
+        location: LogLocation,
+        item: &LogItem,
+        wanted: Range<u32>,
+    ) -> Option<Bytes> {
+        reader::read_part(&self.shared, location, item, wanted).await
     }
 
     /// Reads the part of an item at an offset and length, for which the caller has a checksum. Returns

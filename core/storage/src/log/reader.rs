@@ -8,6 +8,7 @@
 //! * a segment stays readable during a read, even if it is deleted.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use minikv_base::buffers::BufferPool;
 use minikv_base::env::task;
 use minikv_base::ids::GroupId;
 
+use super::block_checksums;
 use super::checksum::crc32c;
 use super::entry::{EntryPart, LogEntry};
 use super::error::{LogError, ReadError};
@@ -130,6 +132,17 @@ pub(super) async fn read_unverified(
     Ok(bytes.slice(HEADER..))
 }
 
+/// The record header at `location`, if it is intact and belongs to `item`.
+async fn header_of(
+    segment: &Segment,
+    location: LogLocation,
+    item: &LogItem,
+) -> Option<RecordHeader> {
+    let bytes = bytes_at(segment, location.position.offset(), HEADER).await;
+    let header = RecordHeader::decode(&bytes.ok()?, location.position).ok()?;
+    (header.subject.item() == Some(*item)).then_some(header)
+}
+
 /// See `Log::matches_checksum`.
 pub(super) async fn matches_checksum(
     shared: &Arc<Shared>,
@@ -138,13 +151,7 @@ pub(super) async fn matches_checksum(
     bytes: &Bytes,
 ) -> Option<bool> {
     let (segment, _) = find(shared, location).await.ok()?;
-    let head = bytes_at(&segment, location.position.offset(), HEADER)
-        .await
-        .ok()?;
-    let header = RecordHeader::decode(&head, location.position).ok()?;
-    if header.subject.item() != Some(*item) {
-        return None;
-    }
+    let header = header_of(&segment, location, item).await?;
     Some(header.payload_len as usize == bytes.len() && crc32c(bytes) == header.payload_crc)
 }
 
@@ -227,6 +234,32 @@ pub(super) async fn read(
         return Ok(intact);
     }
     verified.inspect_err(|_| note_truncation(shared, &segment))
+}
+
+/// See `Log::read_part`. Reads forward, which saves a hard disk rotations.
+pub(super) async fn read_part(
+    shared: &Arc<Shared>,
+    location: LogLocation,
+    item: &LogItem,
+    wanted: Range<u32>,
+) -> Option<Bytes> {
+    let blocks = block_checksums::covering(&wanted, location.len)?;
+    let (segment, _) = find(shared, location).await.ok()?;
+    let header = header_of(&segment, location, item).await?;
+    let head_len = block_checksums::head_len(location.len);
+    if (header.payload_len, header.head_len) != (location.len, head_len) {
+        return None;
+    }
+    let payload = location.position.offset() + HEADER as u32;
+    let bytes = bytes_at(&segment, payload + blocks.start, blocks.len())
+        .await
+        .ok()?;
+    let head = bytes_at(&segment, payload + location.len, head_len as usize)
+        .await
+        .ok()?;
+    let within = (wanted.start - blocks.start) as usize..(wanted.end - blocks.start) as usize;
+    (crc32c(&head) == header.head_crc && block_checksums::verify(&head, &blocks, &bytes))
+        .then(|| bytes.slice(within))
 }
 
 pub(super) async fn read_slice(

@@ -20,6 +20,7 @@
 use bytes::Bytes;
 use minikv_base::ids::{ChunkId, GroupId, PayloadId, StageId, VShard};
 
+use super::block_checksums;
 use super::checksum::{Stamp, crc32c};
 use super::location::{LogItem, Position};
 use super::options::MAX_RECORD;
@@ -56,7 +57,7 @@ pub(super) enum RecordSubject {
     Purge { group: GroupId, id: LogId },
     /// 5: a group's complete state at this point, except its entries. Head: `ledger::Standing`.
     Standing { group: GroupId },
-    /// 6: a chunk frame. Payload: its bytes.
+    /// 6: a chunk frame. Payload: its bytes. Head: `block_checksums`, if any.
     Frame { chunk: ChunkId, frame: u32 },
     /// 7: an entry's payload, moved by compaction.
     MovedPayload { id: PayloadId },
@@ -221,6 +222,18 @@ impl Draft {
     pub(super) fn new(subject: RecordSubject, head: Bytes, payload: Bytes) -> Draft {
         Draft {
             payload_crc: crc32c(&payload),
+            head_crc: crc32c(&head),
+            subject,
+            payload,
+            head,
+        }
+    }
+
+    /// A frame whose head has the checksums of its blocks.
+    pub(super) fn with_block_checksums(subject: RecordSubject, payload: Bytes) -> Draft {
+        let (payload_crc, head) = block_checksums::compute(&payload);
+        Draft {
+            payload_crc,
             head_crc: crc32c(&head),
             subject,
             payload,

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::disk::Disk;
 use minikv_base::ids::GroupId;
@@ -20,6 +21,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use super::admission::{LogAdmission, LogSpace};
+use super::block_checksums::BLOCK;
 use super::catalog::Catalog;
 use super::damage::Damage;
 use super::error::LogError;
@@ -31,6 +33,7 @@ use super::manifest::{LogManifest, OpenManifest};
 use super::metrics::Counters;
 use super::options::LogOptions;
 use super::queue::{Queue, Watermark};
+use super::record::{Draft, RecordSubject};
 use super::reserved_space::Ballast;
 use super::segment::{FIRST_BATCH, Segment};
 use super::spare::Spare;
@@ -273,6 +276,7 @@ pub(super) struct Shared {
     pub ballast_short: AtomicBool,
     pub ballast: Ballast,
     pub wake_keeper: Notify,
+    pub writes_block_checksums: AtomicBool,
     stopping: AtomicBool,
     abandoned: AtomicBool,
     failure: OnceLock<LogError>,
@@ -309,6 +313,7 @@ impl Shared {
             ballast_short: AtomicBool::new(false),
             ballast: Ballast::default(),
             wake_keeper: Notify::new(),
+            writes_block_checksums: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             abandoned: AtomicBool::new(false),
             failure: OnceLock::new(),
@@ -318,6 +323,15 @@ impl Shared {
 
     pub(super) fn stream(&self, stream: Stream) -> &StreamState {
         &self.streams[stream.at()]
+    }
+
+    /// The record of a new or moved frame.
+    pub(super) fn frame_draft(&self, subject: RecordSubject, bytes: Bytes) -> Draft {
+        if bytes.len() > BLOCK as usize && self.writes_block_checksums.load(Ordering::Relaxed) {
+            Draft::with_block_checksums(subject, bytes)
+        } else {
+            Draft::new(subject, Bytes::new(), bytes)
+        }
     }
 
     /// The length of the next segment of each stream.

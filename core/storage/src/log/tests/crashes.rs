@@ -137,6 +137,23 @@ fn crash_at_any_point_keeps_acknowledged_writes() {
     assert!(recovered > 70, "only {recovered} states");
 }
 
+/// A frame is recovered with its block checksums or not at all.
+#[test]
+fn crash_leaves_no_frame_with_torn_block_checksums() {
+    // The head of the first frame crosses into a page of its own.
+    let history = vec![
+        vec![LogOperation::Frames(vec![frame(1, (36 << 10) - 236)])],
+        vec![LogOperation::Frames(vec![frame(2, 32 << 10)])],
+    ];
+    let mut done = HashSet::new();
+    let moments = moments(&disk(1), &for_blocks(), &history);
+    let survived = moments
+        .iter()
+        .map(|at| survive(at, &history, false, &mut done));
+    let recovered: usize = survived.sum();
+    assert!(recovered > 10, "only {recovered} states");
+}
+
 /// Segments are sealed; the next ones begin with standing records.
 #[test]
 fn crash_during_a_segment_roll_loses_nothing() {

@@ -83,6 +83,8 @@ struct RecoveredContents {
     groups: Vec<(GroupId, Group)>,
     /// Every item found, and whether it can be read.
     items: Vec<(LogItem, Result<bytes::Bytes, ReadError>)>,
+    /// The blocks of the items, each read alone.
+    blocks: Vec<(LogLocation, Vec<Option<bytes::Bytes>>)>,
     damage: Vec<Damage>,
 }
 
@@ -110,13 +112,15 @@ fn look(disk: &SimDisk) -> RecoveredContents {
                 },
             ));
         }
-        let mut items = Vec::new();
+        let (mut items, mut blocks) = (Vec::new(), Vec::new());
         for seen in &opened.seen {
             items.push((seen.item, log.read(seen.location, &seen.item).await));
+            blocks.push((seen.location, blocks_of(log, seen).await));
         }
         RecoveredContents {
             groups,
             items,
+            blocks,
             damage: opened.recovered.damage.clone(),
         }
     })
@@ -219,8 +223,23 @@ fn flip_everything(disk: &SimDisk, stream: Stream, rolled: bool) -> usize {
                     Err(error) => assert!(matches!(error, ReadError::Damaged(_)), "{context}"),
                 }
             }
-            // Payloads in the blob stream are verified by their readers.
-            let unseen = stream == Stream::Blob && matches!(spot.what, ByteRangeKind::Payload(_));
+            for (location, blocks) in &found.blocks {
+                let (_, right) = sound.blocks.iter().find(|(at, _)| at == location).unwrap();
+                let mut pairs = blocks.iter().zip(right);
+                assert!(
+                    pairs.all(|(is, was)| is.is_none() || is == was),
+                    "{context}"
+                );
+            }
+            if stream == Stream::Blob && matches!(spot.what, ByteRangeKind::Head(_)) {
+                assert_eq!(found.items, sound.items, "{context}");
+            }
+            // Payloads and block checksums in the blob stream are verified by their readers.
+            let unseen = stream == Stream::Blob
+                && matches!(
+                    spot.what,
+                    ByteRangeKind::Payload(_) | ByteRangeKind::Head(_)
+                );
             let harmless = unseen
                 || spot.what == ByteRangeKind::Padding
                 || (spot.what == ByteRangeKind::SegmentHeader && byte % 2048 >= 48);
@@ -258,6 +277,41 @@ fn bit_flip_in_the_meta_stream_affects_only_what_it_touches() {
 fn bit_flip_in_the_blob_stream_affects_only_what_it_touches() {
     let flips = flip_everything(&full_log(false), Stream::Blob, false);
     assert!(flips > 200, "{flips}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn bit_flip_in_a_frame_with_block_checksums_never_reaches_a_reader() {
+    let disk = disk(1);
+    sim::run(1, async {
+        let opened = open_with(&disk, for_blocks(), CompleteUpTo::default()).await;
+        let log = opened.unwrap().log;
+        let location = log.framed(1, 33 << 10).await.unwrap();
+        let moved = log.empty_segment(Stream::Blob, 1, &Just(location)).await;
+        assert_eq!(moved.unwrap().items, 1);
+        clock::sleep(Duration::from_secs(1)).await;
+    });
+    let sound = look(&disk.after_kill());
+    let blocks = sound.blocks.iter().flat_map(|(_, blocks)| blocks);
+    assert_eq!(blocks.flatten().count(), 6, "the frame and its moved copy");
+    let flips = flip_everything(&disk, Stream::Blob, true);
+    assert!(flips > 200, "{flips}");
+}
+
+/// A misdirected read returns intact blocks of another frame.
+#[test]
+fn blocks_of_another_frame_are_rejected() {
+    sim::run(1, async {
+        let opened = open_with(&disk(1), for_blocks(), CompleteUpTo::default()).await;
+        let log = opened.unwrap().log;
+        let location = log.framed(1, 33 << 10).await.unwrap();
+        assert!(
+            log.read_part(location, &frame_item(1), 0..1)
+                .await
+                .is_some()
+        );
+        assert_eq!(log.read_part(location, &frame_item(2), 0..1).await, None);
+    });
 }
 
 /// Standing records in later segments repeat the votes of earlier ones.

@@ -12,6 +12,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::sync::oneshot;
 
+use crate::log::block_checksums::BLOCK;
 use crate::log::{
     Ack, CompleteUpTo, EntryPart, FoundItem, Frame, GroupDamage, Log, LogEntry, LogError, LogId,
     LogItem, LogLocation, LogOptions, Recovered, WrittenItems,
@@ -40,6 +41,24 @@ pub fn small() -> LogOptions {
     }
 }
 
+/// Like `small`, with room for frames of several blocks.
+pub fn for_blocks() -> LogOptions {
+    LogOptions {
+        segment_bytes: Some(256 << 10),
+        ..small()
+    }
+}
+
+/// The result of reading each block of an item alone.
+pub async fn blocks_of(log: &Log, FoundItem { item, location }: &FoundItem) -> Vec<Option<Bytes>> {
+    let mut blocks = Vec::new();
+    for start in (0..location.len).step_by(BLOCK as usize) {
+        let wanted = start..location.len.min(start + BLOCK);
+        blocks.push(log.read_part(*location, item, wanted).await);
+    }
+    blocks
+}
+
 /// An open log and what recovery reported.
 pub struct OpenedLog {
     pub log: Arc<Log>,
@@ -57,6 +76,7 @@ pub async fn open_with(
         seen.push(one)
     })
     .await?;
+    log.enable_block_checksums();
     Ok(OpenedLog {
         log,
         recovered,
@@ -434,7 +454,12 @@ pub async fn check(
     }
     // Every recovered entry must be readable, because it may be served.
     for seen in &opened.seen {
-        opened.log.read(seen.location, &seen.item).await.unwrap();
+        let whole = opened.log.read(seen.location, &seen.item).await.unwrap();
+        if whole.len() >= 2 * BLOCK as usize {
+            let blocks = blocks_of(&opened.log, seen).await;
+            let expected = whole.chunks(BLOCK as usize).map(Some);
+            assert!(blocks.iter().map(Option::as_deref).eq(expected));
+        }
     }
     let frames = steps
         .iter()
