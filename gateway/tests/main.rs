@@ -47,6 +47,7 @@ mod lost_key_files;
 mod metering;
 mod names;
 mod notify;
+mod oversized_files;
 mod process;
 mod quota;
 mod rate_limits;

@@ -350,7 +350,8 @@ fn no_server_in(data_dir: &std::path::Path) -> Failure {
 
 /// `minikv env` names one mirror copy of the server's CA. The data directory has the others.
 fn is_on_failed_drive(bundle: &std::path::Path) -> bool {
-    bundle.ends_with("mirror/data/tls/ca.pem") && std::fs::read(bundle).is_err()
+    bundle.ends_with("mirror/data/tls/ca.pem")
+        && minikv_config::text_file::read_bytes(bundle, minikv_config::text_file::MAX_MIB).is_err()
 }
 
 /// The server may see its data directory at another path. Up to 0.6, it also named one copy of a mirror.

@@ -9,8 +9,12 @@ use minikv_declared::{DeclaredKey, DeclaredState, DeclaredTarget};
 use minikv_model::object::text::Syntax;
 use serde::de::DeserializeOwned;
 
+/// The server applies its file without a request, so it can be larger than one.
+const MAX_MIB: u64 = 64;
+
 pub fn read(path: &Path, environment: &Environment) -> Result<DeclaredState, String> {
-    let text = text_file::read(path, Syntax::Toml)
+    let text = text_file::read_bytes(path, MAX_MIB)
+        .and_then(|bytes| text_file::decode(&zeroize::Zeroizing::new(bytes), Syntax::Toml))
         .map_err(|cause| format!("cannot read {}: {cause}", path.display()))?;
     from_text(&text, path, environment)
 }

@@ -28,7 +28,7 @@ use minikv_config::text_file;
 use minikv_model::object::encryption::keys::MasterKey;
 use minikv_model::object::encryption::ring::RingError;
 use minikv_model::object::encryption::stored_ring::StoredRing;
-use minikv_model::object::text::{self, Syntax};
+use minikv_model::object::text::Syntax;
 use minikv_node::drives::KEY_RING_REQUIRED;
 use minikv_service::ops::{OpContext, random_key};
 use rustix::fs::{FlockOperation, StatVfsMountFlags};
@@ -162,10 +162,7 @@ fn read_text(file: &DiskPath) -> io::Result<zeroize::Zeroizing<String>> {
     if !is_private(file) {
         return text_file::read(&file.path, Syntax::Toml);
     }
-    let bytes = zeroize::Zeroizing::new(file.read()?);
-    let text = text::read(&bytes, Syntax::Toml)
-        .map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))?;
-    Ok(text.into_owned().into())
+    text_file::decode(&zeroize::Zeroizing::new(file.read()?), Syntax::Toml)
 }
 
 /// The ring that a server starts with.

@@ -26,6 +26,7 @@ use serde_json::{Value, json};
 use super::identity::with_json;
 use crate::arguments::value_file;
 use crate::setup::env::{self, EnvArgs};
+use minikv_client::confirm::read_line;
 use minikv_client::connection::{ClientCredentials, Prefer, ServerConnection};
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::output::to_the_second;
@@ -168,20 +169,20 @@ async fn choose(client: &CliClient, name: Option<&str>) -> Result<SignInChoice, 
 }
 
 pub(crate) fn prompt_for_secret(label: &str) -> std::io::Result<String> {
-    let (stdin, mut line) = (std::io::stdin(), String::new());
-    if stdin.is_terminal() {
+    let stdin = std::io::stdin();
+    let line = if stdin.is_terminal() {
         let before = tcgetattr(&stdin)?;
         let mut silent = before.clone();
         silent.local_modes.remove(LocalModes::ECHO);
         tcsetattr(&stdin, OptionalActions::Now, &silent)?;
         minikv_client::output::prompt(&format!("{label}: "));
-        let read = stdin.read_line(&mut line);
+        let read = read_line();
         tcsetattr(&stdin, OptionalActions::Now, &before)?;
         note("");
-        read?;
+        read?
     } else {
-        stdin.read_line(&mut line)?;
-    }
+        read_line()?
+    };
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
@@ -262,7 +263,7 @@ fn wait_for_response(
         response.map(|response| sender.send(response).is_ok())
     });
     std::thread::spawn(move || {
-        for line in std::io::stdin().lines().map_while(Result::ok) {
+        while let Some(line) = read_line().ok().filter(|line| !line.is_empty()) {
             match response_in(&line, &expected) {
                 Some(response) => return pasted.send(response).is_ok(),
                 None => note("That is not the address of this sign-in."),

@@ -1,20 +1,15 @@
 //! Reads a document or a secret from a file or standard input, where `ps` cannot show it.
 
-use std::io::Read;
 use std::path::Path;
 
+use minikv_config::text_file;
 use minikv_model::object::text::{self, Syntax};
 
 use minikv_client::exit::{Exit, Failure};
 
 /// Reads a file, or standard input if the path is `-`.
 pub fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
-    let read = if path.as_os_str() == "-" {
-        let mut bytes = Vec::new();
-        std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)
-    } else {
-        std::fs::read(path)
-    };
+    let read = text_file::read_argument(path, text_file::MAX_MIB);
     read.map_err(|cause| Failure::io(format!("cannot read {}", name(path).display()), &cause))
 }
 

@@ -97,8 +97,7 @@ fn agrees(plan: &Recovery) -> Result<bool, Failure> {
     )
     .map_err(failed)?;
     asked.flush().map_err(failed)?;
-    let mut said = String::new();
-    std::io::stdin().read_line(&mut said).map_err(failed)?;
+    let said = minikv_client::confirm::read_line().map_err(failed)?;
     let said: String = said.chars().filter(|c| !c.is_whitespace()).collect();
     Ok(said == lost)
 }

@@ -5,6 +5,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use minikv_config::text_file;
 use minikv_model::object::text::{self, Syntax};
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::{self, PemObject};
@@ -98,11 +99,12 @@ pub fn certificates(
 }
 
 fn read(setting: &'static str, path: &Path) -> Result<Vec<u8>, PairError> {
-    let bytes = std::fs::read(path).map_err(|cause| PairError::Unreadable {
-        setting,
-        path: path.to_owned(),
-        cause,
-    })?;
+    let bytes =
+        text_file::read_bytes(path, text_file::MAX_MIB).map_err(|cause| PairError::Unreadable {
+            setting,
+            path: path.to_owned(),
+            cause,
+        })?;
     // A file that is not text contains no PEM either, and is reported that way.
     Ok(match text::read(&bytes, Syntax::Plain) {
         Ok(text) => text.into_owned().into_bytes(),

@@ -3,15 +3,14 @@
 //! Always true: the document is accepted in any common text encoding (`object::text`), and the
 //! server validates it.
 
-use std::fs::File;
-use std::io::Read;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
 use http::Method;
 use minikv_admin::kv::transact::{MAX_VALUES, Outcome, Results};
-use minikv_config::Environment;
+use minikv_config::{Environment, text_file};
 use minikv_model::object::text::{self, Syntax};
 use serde_json::Value;
 
@@ -98,17 +97,10 @@ async fn send(
 }
 
 fn read(file: &Path) -> Result<String, Failure> {
-    let is_stdin = file == Path::new("-");
-    let name = if is_stdin {
+    let name = if file == Path::new("-") {
         "standard input".to_owned()
     } else {
         file.display().to_string()
-    };
-    let unreadable = |cause| Failure::io(format!("cannot read {name}"), &cause);
-    let source: Box<dyn Read> = if is_stdin {
-        Box::new(std::io::stdin())
-    } else {
-        Box::new(File::open(file).map_err(unreadable)?)
     };
     let too_large = || {
         Failure::new(
@@ -120,16 +112,12 @@ fn read(file: &Path) -> Result<String, Failure> {
         )
         .fix("split it into several documents")
     };
-    // A file in UTF-16 can be twice as large as the request.
-    let (limit, mut bytes) = (2 * MAX_VALUES + 2, Vec::new());
-    if source
-        .take(limit as u64 + 1)
-        .read_to_end(&mut bytes)
-        .map_err(unreadable)?
-        > limit
-    {
-        return Err(too_large());
-    }
+    // A file in UTF-16 can be twice as large as the request, and has a byte-order mark.
+    let max_mib = 2 * (MAX_VALUES as u64 >> 20) + 1;
+    let bytes = text_file::read_argument(file, max_mib).map_err(|cause| match cause.kind() {
+        ErrorKind::FileTooLarge => too_large(),
+        _ => Failure::io(format!("cannot read {name}"), &cause),
+    })?;
     let text = text::read(&bytes, Syntax::Json)
         .map_err(|cause| Failure::new(Exit::Usage, format!("{name}: {cause}")))?;
     if text.len() > MAX_VALUES {

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use super::{Disk, Open, RealDisk};
 
+const MAX_TEXT_MIB: u64 = 16;
+
 /// A plain path converts to one on the real disk. It is deliberately not `AsRef<Path>`, so that it cannot be passed to
 /// `std::fs` by accident.
 #[derive(Clone)]
@@ -66,7 +68,12 @@ impl DiskPath {
         Ok(bytes)
     }
 
+    /// Reads a short text file.
     pub fn read_to_string(&self) -> io::Result<String> {
+        if self.disk.open(&self.path, Open::Read)?.len()? > MAX_TEXT_MIB << 20 {
+            let what = format!("it exceeds the limit of {MAX_TEXT_MIB} MiB");
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, what));
+        }
         let invalid = |_| {
             io::Error::new(
                 io::ErrorKind::InvalidData,

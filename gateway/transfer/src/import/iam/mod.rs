@@ -3,7 +3,6 @@
 mod archive;
 mod convert;
 
-use std::io::Read;
 use std::path::Path;
 
 use archive::{IamArchive, MAX_BYTES};
@@ -107,11 +106,8 @@ fn is_repeated(ours: &DeclaredState, imported: &DeclaredState) -> bool {
 }
 
 pub(crate) fn read_archive(path: &Path) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)
-        .and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes))
-        .map_err(|cause| Failure::io(format!("cannot read {}", path.display()), &cause))?;
-    Ok(bytes)
+    minikv_config::text_file::read_bytes(path, MAX_BYTES as u64 >> 20)
+        .map_err(|cause| Failure::io(format!("cannot read {}", path.display()), &cause))
 }
 
 /// Fails if other machines could read the users' secret keys on their way to or from `endpoint`.

@@ -38,7 +38,8 @@ pub enum Search {
 /// `None` if the drive is on another machine, or this user may not read it.
 fn local_path(drive: &Value) -> Option<PathBuf> {
     let path = PathBuf::from(drive["path"].as_str()?);
-    let format = std::fs::read(path.join(".minio.sys/format.json")).ok()?;
+    let format =
+        minikv_config::text_file::read_bytes(&path.join(".minio.sys/format.json"), 1).ok()?;
     let format: Value = serde_json::from_slice(&format).ok()?;
     (format["xl"]["this"].as_str()? == drive["uuid"].as_str()?).then_some(path)
 }
