@@ -48,6 +48,7 @@ mod metering;
 mod names;
 mod notify;
 mod oversized_files;
+mod parallel_downloads;
 mod process;
 mod quota;
 mod rate_limits;

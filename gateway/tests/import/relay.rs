@@ -9,7 +9,10 @@
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
+
+use crate::process::signed::Key;
 
 #[derive(Clone, Debug)]
 pub enum Action {
@@ -29,6 +32,45 @@ pub enum Action {
     Hang,
     /// Stays silent before the last byte of the response.
     StallBody,
+    /// Pauses between the head and the body of the response.
+    DelayBody,
+    /// Changes the last byte of the response.
+    Corrupt,
+}
+
+/// Holds requests until enough of them are in progress at the same time.
+pub struct Gathering {
+    /// `None` once a request has waited in vain.
+    missing: Mutex<Option<usize>>,
+    changed: Condvar,
+}
+
+impl Gathering {
+    pub fn new(requests: usize) -> Arc<Gathering> {
+        Arc::new(Gathering {
+            missing: Mutex::new(Some(requests)),
+            changed: Condvar::new(),
+        })
+    }
+
+    pub fn join(&self) -> Action {
+        let mut missing = self.missing.lock().unwrap();
+        *missing = missing.map(|missing| missing.saturating_sub(1));
+        self.changed.notify_all();
+        let is_open = |missing: &mut Option<usize>| *missing > Some(0);
+        let waited = self
+            .changed
+            .wait_timeout_while(missing, Duration::from_secs(20), is_open);
+        let (mut missing, waited) = waited.unwrap();
+        if waited.timed_out() {
+            *missing = None;
+        }
+        Action::Forward
+    }
+
+    pub fn is_complete(&self) -> bool {
+        *self.missing.lock().unwrap() == Some(0)
+    }
 }
 
 pub fn fail(status: u16, code: &'static str) -> Action {
@@ -104,6 +146,12 @@ impl Relay {
         format!("http://{}", self.address)
     }
 
+    /// The flags of a command that connects through the relay.
+    pub fn flags(&self, key: &Key) -> String {
+        let (url, id, secret) = (self.url(), &key.access_key, &key.secret_key);
+        format!("--endpoint {url} --access-key {id} --secret-key={secret}")
+    }
+
     /// The heads of all requests so far.
     pub fn heads(&self) -> Vec<String> {
         self.heads.lock().unwrap().clone()
@@ -152,11 +200,18 @@ fn serve(
         Action::StallBody => client
             .write_all(&response[..response.len() - 1])
             .and_then(|()| hang()),
+        Action::DelayBody => {
+            let (head, body) = response.split_at(head_len(&response) + 4);
+            client.write_all(head)?;
+            std::thread::sleep(Duration::from_millis(700));
+            client.write_all(body)
+        }
+        Action::Corrupt => {
+            let (last, rest) = response.split_last().unwrap();
+            client.write_all(&[rest, &[!last]].concat())
+        }
         Action::Hide(prefix) => {
-            let end = response
-                .windows(4)
-                .position(|bytes| bytes == b"\r\n\r\n")
-                .unwrap();
+            let end = head_len(&response);
             let head = String::from_utf8_lossy(&response[..end]);
             let shown: Vec<&str> = head
                 .lines()
@@ -166,6 +221,11 @@ fn serve(
         }
         _ => client.write_all(&response),
     }
+}
+
+fn head_len(response: &[u8]) -> usize {
+    let mut candidates = response.windows(4);
+    candidates.position(|bytes| bytes == b"\r\n\r\n").unwrap()
 }
 
 fn forward(head: &str, body: &[u8], upstream: &str) -> io::Result<Vec<u8>> {

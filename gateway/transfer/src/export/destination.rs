@@ -86,6 +86,12 @@ impl Destination {
 }
 
 impl Survey {
+    pub fn add(&mut self, other: Survey) {
+        self.has_earlier_export |= other.has_earlier_export;
+        self.foreign = self.foreign.take().or(other.foreign);
+        self.unmarked = self.unmarked.take().or(other.unmarked);
+    }
+
     /// Fails if the export would replace a file that is not known to be its own.
     pub(crate) fn require_own_files(&self) -> Result<(), Failure> {
         let (file, why) = match (&self.foreign, &self.unmarked) {

@@ -32,13 +32,14 @@ use minikv_model::object::record::ListedRecord;
 use minikv_server::offline::OfflineAccess;
 use minikv_service::outbound::xml::{Element, url_decoded};
 use minikv_service::store::{ContentBytes, Version};
+use tokio::sync::Semaphore;
 
 use self::destination::{Destination, Survey, is_current};
 use self::from_backup::BackupExport;
 use self::partial::PartialExport;
 use super::backup::BackupBucketArgs;
 use super::backup::reader::BackupReader;
-use crate::objects::get;
+use crate::objects::download::DownloadSource;
 use crate::objects::partial_file::PartialFile;
 use minikv_client::connection::{ConnectionArgs, Prefer, ServerConnection, strip_scheme};
 use minikv_client::default_bucket;
@@ -46,8 +47,10 @@ use minikv_client::drive_list;
 use minikv_client::exit::{Exit, Failure, chain};
 use minikv_client::interrupt;
 use minikv_client::output::{Output, visible};
+use minikv_client::runtime::Work;
 use minikv_client::{CliClient, ClientCall, presence};
 
+/// The objects that are written at a time.
 const PARALLEL: usize = 8;
 
 #[derive(Args, Debug)]
@@ -345,8 +348,9 @@ async fn from_server(
     };
     let name = default_bucket::full_name(&client, bucket).await?;
     let destination = dir.map(|dir| Destination::new(dir, &store, &name, args.overwrite));
+    let export = ServerExport::new(client, output);
     let mut done = run_passes(prefix, destination, async |keys, pass| {
-        all(&client, bucket, keys, pass, output).await
+        export.all(bucket, keys, pass).await
     })
     .await?;
     done.is_incomplete = stopped.is_some_and(|stopped| !stopped.losses.is_empty());
@@ -369,59 +373,112 @@ fn list(objects: &[Object], output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn all(
-    client: &CliClient,
-    bucket: &str,
-    keys: Selection<'_>,
-    mut pass: Pass<'_>,
+/// Reads buckets from a running server. They share one limit and one progress bar.
+struct ServerExport {
+    client: CliClient,
+    writers: Semaphore,
+    /// Cleared when it is dropped.
+    bar: ProgressBar,
     output: Output,
-) -> Result<ExportSummary, Failure> {
-    let mut done = ExportSummary::default();
-    let mut token = String::new();
-    let bar = output.progress_bar(0);
-    loop {
+}
+
+impl ServerExport {
+    fn new(client: CliClient, output: Output) -> ServerExport {
+        ServerExport {
+            client,
+            writers: Semaphore::new(PARALLEL),
+            bar: output.progress_bar(0),
+            output,
+        }
+    }
+
+    fn all<'a>(
+        &'a self,
+        bucket: &'a str,
+        keys: Selection<'a>,
+        mut pass: Pass<'a>,
+    ) -> Work<'a, ExportSummary> {
+        Box::pin(async move {
+            let (mut done, mut token) = (ExportSummary::default(), String::new());
+            loop {
+                let objects;
+                (objects, token) = self.page(bucket, keys, &token).await?;
+                if let Some(to) = pass.visit(&objects, self.output)? {
+                    self.write_page(bucket, &objects, to, &mut done).await?;
+                }
+                if token.is_empty() {
+                    return Ok(done);
+                }
+            }
+        })
+    }
+
+    /// Also returns the next page's token, which is empty after the last page.
+    async fn page(
+        &self,
+        bucket: &str,
+        keys: Selection<'_>,
+        token: &str,
+    ) -> Result<(Vec<Object>, String), Failure> {
         let mut call = ClientCall::new(Method::GET)
             .bucket(bucket)
             .query("list-type", "2")
             .query("encoding-type", "url")
             .query("prefix", keys.prefix);
         if !token.is_empty() {
-            call = call.query("continuation-token", &token);
+            call = call.query("continuation-token", token);
         }
-        let page = client.send_xml(call).await?;
+        let page = self.client.send_xml(call).await?;
         let mut objects: Vec<Object> = page.all("Contents").filter_map(object).collect();
         objects.retain(|object| keys.includes(object.key.as_bytes()));
-        if let Some(to) = pass.visit(&objects, output)? {
-            bar.inc_length(objects.iter().map(|object| object.size).sum());
-            let bar = &bar;
-            let writes = objects.iter().map(|object| async move {
-                let fill =
-                    async |file: &mut File| download(client, bucket, object, file, bar).await;
-                (object, write(object, to, bar, fill).await)
-            });
+        let next = match page.text_of("IsTruncated") {
+            "true" => page.text_of("NextContinuationToken"),
+            _ => "",
+        };
+        Ok((objects, next.to_owned()))
+    }
 
-            read_ahead_unordered(stream::iter(writes), PARALLEL, async |mut writes| {
-                while let Some((object, written)) = writes.next().await {
-                    match written {
-                        // The other objects would fail too.
-                        Err(failure)
-                            if failure.exit == Exit::Unavailable
-                                && !is_served(client, bucket, object).await =>
-                        {
-                            return Err(failure);
-                        }
-                        written => done.count(bucket, object, written, bar, output),
+    async fn write_page(
+        &self,
+        bucket: &str,
+        objects: &[Object],
+        to: &Destination,
+        done: &mut ExportSummary,
+    ) -> Result<(), Failure> {
+        let (client, bar) = (&self.client, &self.bar);
+        bar.inc_length(objects.iter().map(|object| object.size).sum());
+        let writes = objects.iter().map(|object| async move {
+            let source = DownloadSource {
+                client,
+                bucket,
+                key: &object.key,
+                version: None,
+                range: None,
+            };
+            let fill = async |file: &mut File| {
+                let download = source.open().await?;
+                download.into_file(file, "its file", bar).await.map(drop)
+            };
+            // The semaphore is never closed.
+            let _permit = self.writers.acquire().await;
+            (object, write(object, to, bar, fill).await)
+        });
+        read_ahead_unordered(stream::iter(writes), PARALLEL, async |mut writes| {
+            while let Some((object, written)) = writes.next().await {
+                match written {
+                    // The other objects would fail too.
+                    Err(failure)
+                        if failure.exit == Exit::Unavailable
+                            && !is_served(client, bucket, object).await =>
+                    {
+                        return Err(failure);
                     }
+                    written => done.count(bucket, object, written, bar, self.output),
                 }
-                Ok(())
-            })
-            .await?;
-        }
-        token = page.text_of("NextContinuationToken").to_owned();
-        if page.text_of("IsTruncated") != "true" || token.is_empty() {
-            bar.finish_and_clear();
-            return Ok(done);
-        }
+            }
+            Ok(())
+        })
+        .await
     }
 }
 
@@ -441,22 +498,6 @@ fn object(line: &Element) -> Option<Object> {
         size: line.text_of("Size").parse().ok()?,
         modified_ms: dates::parse_rfc3339(line.text_of("LastModified"))?,
     })
-}
-
-async fn download(
-    client: &CliClient,
-    bucket: &str,
-    object: &Object,
-    file: &mut File,
-    bar: &ProgressBar,
-) -> Result<(), Failure> {
-    let call = ClientCall::new(Method::GET)
-        .bucket(bucket)
-        .key(&object.key)
-        .header("x-amz-checksum-mode", "ENABLED");
-    let (head, body) = client.open(call).await?.into_parts();
-    get::copy(client, &head.headers, body, file, bar, "its file").await?;
-    Ok(())
 }
 
 /// Writes content that this process decodes.

@@ -6,10 +6,12 @@
 //! * a repeated export keeps the earlier state, because a purge may have deleted most of it since;
 //! * a bucket that cannot be read is reported, and the export continues.
 
-use std::fs;
-use std::io::{ErrorKind, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
+use futures::stream::{self, StreamExt};
+use minikv_base::env::task::read_ahead_unordered;
+use minikv_config::text_file;
 use minikv_declared::DeclaredState;
 use minikv_model::object::byte_size::size;
 use minikv_service::tenancy::identity::list::TenantLine;
@@ -17,7 +19,7 @@ use walkdir::WalkDir;
 
 use super::destination::{Destination, Survey};
 use super::file_names::{create_parents, file_path};
-use super::{ExportSummary, Pass, Selection, all, into_directory};
+use super::{ExportSummary, Pass, Selection, ServerExport, into_directory};
 use crate::objects::partial_file::PartialFile;
 use minikv_client::connection::ConnectionArgs;
 use minikv_client::declared;
@@ -32,6 +34,9 @@ use minikv_client::{CliClient, presence};
 const STATE_FILE: &str = "_state.toml";
 /// Begins the second line of that file. Release 0.6 did not write this line.
 const STORE_LINE: &str = "# Store ";
+/// As for the response that the state comes from.
+const MAX_STATE_MIB: u64 = 256;
+const PARALLEL_BUCKETS: usize = 32;
 
 /// Removes the items of other tenants. Returns the names of the policies for all tenants that this
 /// one uses. They are removed too, because they can name other tenants' buckets.
@@ -76,6 +81,10 @@ fn left_out(state: &DeclaredState, shared_policies: &[String]) -> Vec<String> {
     lines
 }
 
+fn read_state(path: &Path) -> io::Result<String> {
+    String::from_utf8(text_file::read_bytes(path, MAX_STATE_MIB)?).map_err(io::Error::other)
+}
+
 fn write_file(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let cannot = |cause| Failure::io(format!("cannot write {}", path.display()), &cause);
     let mut partial = PartialFile::create(path).map_err(cannot)?;
@@ -84,7 +93,7 @@ fn write_file(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
 }
 
 struct TenantExport<'a> {
-    client: CliClient,
+    server: ServerExport,
     store: String,
     owner: &'a TenantLine,
     state: &'a DeclaredState,
@@ -145,20 +154,28 @@ impl TenantExport<'_> {
     }
 
     async fn survey(&self) -> Result<Survey, Failure> {
-        let mut survey = Survey::default();
-        for bucket in &self.state.buckets {
+        let surveys = self.state.buckets.iter().map(|bucket| async {
             let (name, destination) = self.destination(&bucket.name);
+            let mut survey = Survey::default();
             let pass = Pass::Survey(&destination, &mut survey);
             // A bucket that cannot be listed is not written either. The next pass reports it.
             if destination.needs_survey()
-                && let Err(failure) =
-                    all(&self.client, &name, Selection::default(), pass, self.output).await
+                && let Err(failure) = self.server.all(&name, Selection::default(), pass).await
                 && failure.exit == Exit::Unavailable
             {
                 return Err(failure);
             }
-        }
-        Ok(survey)
+            Ok(survey)
+        });
+        let surveys = stream::iter(surveys);
+        read_ahead_unordered(surveys, PARALLEL_BUCKETS, async |mut surveys| {
+            let mut total = Survey::default();
+            while let Some(survey) = surveys.next().await {
+                total.add(survey?);
+            }
+            Ok(total)
+        })
+        .await
     }
 
     fn write_state(&self, earlier: Option<&str>) -> Result<(), Failure> {
@@ -184,7 +201,7 @@ impl TenantExport<'_> {
 
     async fn write_all(&self) -> Result<ExportSummary, Failure> {
         let path = self.dir.join(STATE_FILE);
-        let earlier = match fs::read_to_string(&path) {
+        let earlier = match read_state(&path) {
             Ok(earlier) => Some(earlier),
             Err(cause) if cause.kind() == ErrorKind::NotFound => None,
             Err(cause) => {
@@ -196,36 +213,39 @@ impl TenantExport<'_> {
         };
         self.require_own_directory(earlier.as_deref()).await?;
         self.write_state(earlier.as_deref())?;
-        let mut total = ExportSummary::default();
-        for bucket in &self.state.buckets {
-            let (name, destination) = self.destination(&bucket.name);
-            let cannot =
-                |cause| Failure::io(format!("cannot create a directory for {name}"), &cause);
-            create_parents(self.dir, &format!("{}/", bucket.name)).map_err(cannot)?;
-            match all(
-                &self.client,
-                &name,
-                Selection::default(),
-                Pass::Write(&destination),
-                self.output,
-            )
-            .await
-            {
-                Ok(done) => {
-                    total.written += done.written;
-                    total.bytes += done.bytes;
-                    total.there += done.there;
-                    total.failed += done.failed;
-                }
-                Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
-                Err(mut failure) => {
-                    total.is_incomplete = true;
-                    failure.what = format!("bucket {name}: {}", failure.what);
-                    self.output.warn(&failure);
-                }
+        let exports = self.state.buckets.iter();
+        let exports = stream::iter(exports.map(|bucket| self.write_bucket(&bucket.name)));
+        read_ahead_unordered(exports, PARALLEL_BUCKETS, async |mut exports| {
+            let mut total = ExportSummary::default();
+            while let Some(done) = exports.next().await.transpose()? {
+                total.written += done.written;
+                total.bytes += done.bytes;
+                total.there += done.there;
+                total.failed += done.failed;
+                total.is_incomplete |= done.is_incomplete;
             }
+            Ok(total)
+        })
+        .await
+    }
+
+    /// Fails only if the other buckets would fail too.
+    async fn write_bucket(&self, bucket: &str) -> Result<ExportSummary, Failure> {
+        let (name, destination) = self.destination(bucket);
+        let cannot = |cause| Failure::io(format!("cannot create a directory for {name}"), &cause);
+        create_parents(self.dir, &format!("{bucket}/")).map_err(cannot)?;
+        let pass = Pass::Write(&destination);
+        match self.server.all(&name, Selection::default(), pass).await {
+            Err(mut failure) if failure.exit != Exit::Unavailable => {
+                failure.what = format!("bucket {name}: {}", failure.what);
+                self.server.bar.suspend(|| self.output.warn(&failure));
+                Ok(ExportSummary {
+                    is_incomplete: true,
+                    ..ExportSummary::default()
+                })
+            }
+            done => done,
         }
-        Ok(total)
     }
 }
 
@@ -262,13 +282,14 @@ async fn export(
     let client = CliClient::new(connection)?;
     let export = TenantExport {
         store: presence::identify(&client).await?,
-        client,
+        server: ServerExport::new(client, output),
         owner: &owner.line,
         state: &state,
         dir: &dir,
         output,
     };
     let done = into_directory(&dir, export.write_all()).await?;
+    export.server.bar.finish_and_clear();
     let left_out = left_out(&state, &shared_policies);
     let text = format!(
         "tenant {tenant} -> {}: {} written ({}), {} already present\nnot exported:\n  {}",

@@ -3,6 +3,8 @@
 mod condition;
 pub mod copy;
 pub mod delete;
+pub(crate) mod download;
+mod download_check;
 pub mod get;
 pub mod ls;
 pub(crate) mod multipart;

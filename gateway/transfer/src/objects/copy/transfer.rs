@@ -4,13 +4,10 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::sync::Arc;
 
-use http::Method;
-
 use super::between_buckets::CopyContext;
 use super::location::CopyLocation::{self, Local, Remote};
-use crate::objects::get;
+use crate::objects::download::DownloadSource;
 use crate::objects::upload::{DEFAULT_TYPE, ObjectUpload};
-use minikv_client::ClientCall;
 use minikv_client::exit::{Exit, Failure};
 use minikv_client::output::visible;
 
@@ -69,13 +66,14 @@ impl FileCopy {
             }
             (Remote { bucket, key }, Local(path)) => {
                 path.parent().map_or(Ok(()), create_directory)?;
-                let request = ClientCall::new(Method::GET)
-                    .bucket(bucket)
-                    .key(key)
-                    .version(self.version.as_deref())
-                    .header("x-amz-checksum-mode", "ENABLED");
-                let (head, body) = client.open(request).await?.into_parts();
-                get::into_file(client, &head.headers, body, path, bar).await
+                let source = DownloadSource {
+                    client,
+                    bucket,
+                    key,
+                    version: self.version.as_deref(),
+                    range: None,
+                };
+                source.open().await?.into_path(path, bar).await
             }
             // The marker of a folder that is copied to the top of a bucket.
             (Remote { .. }, Remote { key, .. }) if key.is_empty() => match self.size {
