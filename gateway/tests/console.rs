@@ -5,6 +5,7 @@ mod administration;
 mod bucket_deletion;
 mod sessions;
 mod usable_buckets;
+mod zip_downloads;
 
 use std::path::Path;
 

@@ -6,11 +6,13 @@
 //! Always true:
 //! * each listing and each object is authorized like the equivalent S3 request;
 //! * an error after the first bytes ends the connection, so that an incomplete archive does not
-//!   look complete. An earlier error is a response that names the object.
+//!   look complete. An earlier error is a response that names the object;
+//! * small objects are read ahead in batches, each to its end, so no read waits while it holds a
+//!   buffer. A large object is opened when its turn comes.
 //!
 //! Elsewhere: the file format (`zip_stream`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -28,7 +30,8 @@ use minikv_base::env::memory;
 use minikv_cluster::kv::ContentStream;
 use minikv_model::auth::caller::{CallParams, Caller};
 use minikv_model::auth::canonical;
-use minikv_service::ops::{self, GetObject, ListObjects, OpContext, OpError, Start};
+use minikv_service::ops::{self, GetObject, GetReply, ListObjects, OpContext, OpError, Start};
+use minikv_service::store::ContentBytes;
 use minikv_service::tenancy::bucket::BucketRef;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -48,7 +51,11 @@ const MAX_DOWNLOADS: u64 = 8;
 /// The largest index and its names take about a fifth of this.
 const MEMORY_PER_DOWNLOAD: u64 = 256 << 20;
 const MAX_DOWNLOADS_PER_USER: usize = 2;
-const CONCURRENT_CHECKS: usize = 32;
+const BATCH_OBJECTS: usize = 32;
+/// The objects of a batch are held in memory.
+const BATCH_BYTES: u64 = 8 << 20;
+/// An object of unknown size is treated as a large one.
+const UNKNOWN_SIZE: u64 = u64::MAX;
 
 /// The user of each running download. Like memory, it is shared by the whole process.
 static DOWNLOADS: Mutex<Vec<Weak<str>>> = Mutex::new(Vec::new());
@@ -157,14 +164,43 @@ impl ArchiveSelection {
     }
 }
 
+/// What has become of an object since it was selected.
+enum Fetched {
+    Object(Box<GetReply>),
+    /// It may no longer fit into its batch.
+    Grown,
+    Deleted,
+}
+
+/// With `max_size`, reads the whole object into memory.
+async fn read(
+    ctx: &OpContext,
+    caller: Caller,
+    request: GetObject,
+    max_size: Option<u64>,
+) -> Result<Fetched, BoxError> {
+    let mut object = match ops::get_object(ctx, &caller, request).await {
+        Err(OpError::NoSuchKey { .. }) => return Ok(Fetched::Deleted),
+        object => object?,
+    };
+    match max_size {
+        Some(size) if object.head.size > size => return Ok(Fetched::Grown),
+        Some(_) => object.content = ContentBytes::Bytes(object.content.collect().await?),
+        None => {}
+    }
+    Ok(Fetched::Object(Box::new(object)))
+}
+
 struct Archive {
     ctx: OpContext,
     caller: Caller,
     bucket: BucketRef,
     prefix: String,
-    /// The keys that remain to be sent.
-    keys: BTreeSet<String>,
+    /// The keys that remain to be read, with their sizes when they were selected.
+    keys: BTreeMap<String, u64>,
     key_bytes: usize,
+    /// The objects that remain to be sent of the last batch.
+    batch: VecDeque<(String, Result<GetReply, BoxError>)>,
     /// The key that is being sent.
     current: String,
     /// The rest of the current object.
@@ -188,8 +224,9 @@ impl Archive {
             caller: caller.saying(CallParams::default()),
             bucket: BucketRef::named(bucket),
             prefix: prefix.clone(),
-            keys: BTreeSet::new(),
+            keys: BTreeMap::new(),
             key_bytes: 0,
+            batch: VecDeque::new(),
             current: String::new(),
             content: None,
             zip: None,
@@ -201,7 +238,7 @@ impl Archive {
             if key.ends_with('/') {
                 archive.add_folder(&key).await?;
             } else {
-                archive.add(key)?;
+                archive.add(key, UNKNOWN_SIZE)?;
             }
         }
         if archive.keys.is_empty() {
@@ -210,22 +247,25 @@ impl Archive {
         Ok(archive)
     }
 
+    async fn sizes(&mut self, keys: &[String]) -> Vec<Result<u64, OpError>> {
+        let mut heads = Vec::new();
+        for key in keys {
+            let (ctx, caller, request) = (&self.ctx, self.caller.again(), self.request(key));
+            heads.push(async move { Ok(ops::head_object(ctx, &caller, request).await?.size) });
+        }
+        future::join_all(heads).await
+    }
+
     /// Finds objects that are denied or need an SSE-C key, while the page can still show the error.
     async fn check(mut self) -> Response {
-        let keys = Vec::from_iter(std::mem::take(&mut self.keys));
+        let keys = Vec::from_iter(std::mem::take(&mut self.keys).into_keys());
         let mut is_empty = true;
-        for batch in keys.chunks(CONCURRENT_CHECKS) {
-            let mut heads = Vec::new();
-            for key in batch {
-                let (ctx, caller, request) = (&self.ctx, self.caller.again(), self.request(key));
-                heads.push(async move { ops::head_object(ctx, &caller, request).await.err() });
-            }
-            let errors = future::join_all(heads).await;
-            for (key, error) in batch.iter().zip(errors) {
-                match error {
-                    None => is_empty = false,
-                    Some(OpError::NoSuchKey { .. }) => {}
-                    Some(error) => return unreadable(key, &BoxError::from(error)),
+        for batch in keys.chunks(BATCH_OBJECTS) {
+            for (key, size) in batch.iter().zip(self.sizes(batch).await) {
+                match size {
+                    Ok(_) => is_empty = false,
+                    Err(OpError::NoSuchKey { .. }) => {}
+                    Err(error) => return unreadable(key, &BoxError::from(error)),
                 }
             }
         }
@@ -235,8 +275,25 @@ impl Archive {
         StatusCode::NO_CONTENT.into_response()
     }
 
+    /// Looks up the sizes of the objects that were selected by name.
+    async fn measure(&mut self) {
+        let mut keys = Vec::new();
+        for (key, size) in &self.keys {
+            if *size == UNKNOWN_SIZE {
+                keys.push(key.clone());
+            }
+        }
+        for batch in keys.chunks(BATCH_OBJECTS) {
+            for (key, size) in batch.iter().zip(self.sizes(batch).await) {
+                // Reading the object reports the error.
+                self.keys.insert(key.clone(), size.unwrap_or(UNKNOWN_SIZE));
+            }
+        }
+    }
+
     async fn send(mut self, disposition: &str) -> Response {
-        let keys = self.keys.iter().map(|key| self.relative(key));
+        self.measure().await;
+        let keys = self.keys.keys().map(|key| self.relative(key));
         self.zip = Some(ZipStream::new(keys));
         let first = self.next_bytes().await;
         let first = match first {
@@ -278,19 +335,20 @@ impl Archive {
             };
             let page = ops::list_objects(&self.ctx, &caller.again(), request).await?;
             for object in page.objects {
-                self.add(String::from_utf8_lossy(&object.key).into_owned())?;
+                let key = String::from_utf8_lossy(&object.key).into_owned();
+                self.add(key, object.size)?;
             }
             next = page.next_token.map(Start::Token);
         }
         Ok(())
     }
 
-    fn add(&mut self, key: String) -> Result<(), OpError> {
+    fn add(&mut self, key: String, size: u64) -> Result<(), OpError> {
         self.key_bytes += key.len();
-        self.keys.insert(key);
+        self.keys.insert(key, size);
         if self.keys.len() > MAX_OBJECTS || self.key_bytes > MAX_KEY_BYTES {
             return Err(OpError::Request(format!(
-                "a ZIP download can have at most {MAX_OBJECTS} objects and {} MiB of names; select fewer, or use minikv cp --recursive",
+                "a ZIP download can have at most {MAX_OBJECTS} objects and {} MiB of names; select fewer items, or open the folder and download its subfolders separately",
                 MAX_KEY_BYTES >> 20
             )));
         }
@@ -309,6 +367,44 @@ impl Archive {
         }
     }
 
+    /// Takes the keys of the next batch. Each counts as a request, and only the first waits for that.
+    async fn next_keys(&mut self) -> Vec<(String, u64)> {
+        let (mut keys, mut bytes) = (Vec::new(), 0_u64);
+        while keys.len() < BATCH_OBJECTS
+            && let Some((_, &size)) = self.keys.first_key_value()
+            && (keys.is_empty() || bytes.saturating_add(size) <= BATCH_BYTES)
+        {
+            match self.ctx.rates().take(&self.caller) {
+                Ok(()) => {
+                    keys.extend(self.keys.pop_first());
+                    bytes += size;
+                }
+                Err(_) if !keys.is_empty() => break,
+                Err(limited) => clock::sleep(limited.0.min(Duration::from_secs(1))).await,
+            }
+        }
+        keys
+    }
+
+    async fn read_batch(&mut self) {
+        let keys = self.next_keys().await;
+        let mut reads = Vec::new();
+        for (key, size) in &keys {
+            let (ctx, caller, request) = (&self.ctx, self.caller.again(), self.request(key));
+            let max_size = (keys.len() > 1).then_some(*size);
+            reads.push(read(ctx, caller, request, max_size));
+        }
+        let objects = future::join_all(reads).await;
+        for ((key, _), object) in keys.into_iter().zip(objects) {
+            match object {
+                Ok(Fetched::Object(object)) => self.batch.push_back((key, Ok(*object))),
+                Ok(Fetched::Grown) => _ = self.keys.insert(key, UNKNOWN_SIZE),
+                Ok(Fetched::Deleted) => {}
+                Err(error) => self.batch.push_back((key, Err(error))),
+            }
+        }
+    }
+
     async fn next_bytes(&mut self) -> Result<Option<Bytes>, BoxError> {
         let Some(mut zip) = self.zip.take() else {
             return Ok(None);
@@ -321,19 +417,15 @@ impl Archive {
                 }
                 continue;
             }
-            let Some(key) = self.keys.pop_first() else {
-                return Ok(Some(zip.finish()?));
+            let Some((key, object)) = self.batch.pop_front() else {
+                if self.keys.is_empty() {
+                    return Ok(Some(zip.finish()?));
+                }
+                self.read_batch().await;
+                continue;
             };
             self.current.clone_from(&key);
-            while let Err(limited) = self.ctx.rates().take(&self.caller) {
-                clock::sleep(limited.0.min(Duration::from_secs(1))).await;
-            }
-            let (caller, request) = (self.caller.again(), self.request(&key));
-            let object = match ops::get_object(&self.ctx, &caller, request).await {
-                // Deleted since it was selected.
-                Err(OpError::NoSuchKey { .. }) => continue,
-                object => object?,
-            };
+            let (caller, object) = (self.caller.again(), object?);
             zip.start_entry(
                 self.relative(&key),
                 object.head.size,
