@@ -3,14 +3,17 @@
 //! The memtable has many readers and one writer. A view is a clone of the root. The writer copies a
 //! node only while a view shares it, and otherwise writes in place.
 //!
-//! A search touches few cache lines. Every node stores, for each key, the eight bytes after the
-//! prefix that all its keys share (`heads`). A binary search therefore compares integers and
-//! follows a pointer only for the last candidates.
+//! A search touches few cache lines. Every node knows the first eight offsets at which neighboring
+//! keys begin to differ, and stores each key's bytes at those offsets (`heads`). A binary search
+//! therefore compares integers, and follows a pointer only to confirm its result.
 //!
+//! ```text
+//!   keys    1/photos/a7   1/photos/b2   1/photos/b5   2/photos/a7      offsets 0, 9, 10
+//!   heads   1a7           1b2           1b5           2a7
+//! ```
 //! Always true:
 //! * keys are strictly ascending within a leaf and across all leaves;
-//! * all keys of a node share its first `skip` bytes, and `heads[i]` holds the bytes of key `i`
-//!   after them;
+//! * `heads` only make a search fast. Its result always comes from comparing whole keys;
 //! * an inner node's key `i` is at most every key under child `i`, and greater than every key under
 //!   child `i - 1`.
 
@@ -26,10 +29,11 @@ const FANOUT: usize = 64;
 /// exact.
 const LEAF_COST: usize = FANOUT * (8 + 16) + 128;
 const INNER_COST: usize = FANOUT * (8 + 16 + 8) + 128;
+const NO_OFFSET: u16 = u16::MAX;
 
 struct Node {
-    /// Length of a prefix that all keys of this node share.
-    skip: usize,
+    /// Ascending. Unused ones are `NO_OFFSET`.
+    offsets: [u16; 8],
     heads: Vec<u64>,
     /// Rows of a leaf; lower bounds of an inner node's children.
     rows: Vec<MemtableRow>,
@@ -40,7 +44,7 @@ struct Node {
 impl Clone for Node {
     fn clone(&self) -> Self {
         let mut copy = Node::empty(!self.children.is_empty());
-        copy.skip = self.skip;
+        copy.offsets = self.offsets;
         copy.heads.extend_from_slice(&self.heads);
         copy.rows.extend_from_slice(&self.rows);
         copy.children.extend_from_slice(&self.children);
@@ -48,24 +52,18 @@ impl Clone for Node {
     }
 }
 
-/// The eight bytes of `key` after `skip`, as an integer with the same ordering. Short keys are
-/// padded with zeros.
-fn head(key: &[u8], skip: usize) -> u64 {
-    let rest = &key[skip..];
-    match rest.first_chunk::<8>() {
-        Some(eight) => u64::from_be_bytes(*eight),
-        None => {
-            let mut eight = [0; 8];
-            eight[..rest.len()].copy_from_slice(rest);
-            u64::from_be_bytes(eight)
-        }
-    }
+/// The bytes of `key` at these offsets, as an integer. Short keys are padded with zeros.
+fn head(key: &[u8], offsets: [u16; 8]) -> u64 {
+    let byte = |offset: u16| key.get(usize::from(offset)).copied().unwrap_or(0);
+    offsets
+        .into_iter()
+        .fold(0, |head, offset| head << 8 | u64::from(byte(offset)))
 }
 
 impl Node {
     fn empty(inner: bool) -> Node {
         Node {
-            skip: 0,
+            offsets: [NO_OFFSET; 8],
             heads: Vec::with_capacity(FANOUT),
             rows: Vec::with_capacity(FANOUT),
             children: if inner {
@@ -83,28 +81,34 @@ impl Node {
     /// Returns `Ok` with the position of `key`, or `Err` with the position at which it would be
     /// inserted.
     fn find(&self, key: &[u8]) -> Result<usize, usize> {
-        let (skip, count) = (self.skip, self.rows.len());
-        if count == 0 {
-            return Err(0);
-        }
-        if skip > 0 {
-            match key[..skip.min(key.len())].cmp(&self.rows[0].key()[..skip]) {
-                std::cmp::Ordering::Less => return Err(0),
-                std::cmp::Ordering::Greater => return Err(count),
-                std::cmp::Ordering::Equal => {}
-            }
-        }
-        let wanted = head(key, skip);
+        let wanted = head(key, self.offsets);
         let from = self.heads.partition_point(|head| *head < wanted);
         let ties = self.heads[from..]
             .iter()
-            .take_while(|head| **head == wanted)
-            .count();
-        match self.rows[from..from + ties]
-            .binary_search_by(|row| row.key()[skip..].cmp(&key[skip..]))
-        {
-            Ok(at) => Ok(from + at),
-            Err(at) => Err(from + at),
+            .take_while(|head| **head == wanted);
+        let (to, count) = (from + ties.count(), self.rows.len());
+        let search = |from: usize, to: usize| {
+            let found = self.rows[from..to].binary_search_by(|row| row.key().cmp(key));
+            found.map(|at| from + at).map_err(|at| from + at)
+        };
+        // The heads mislead if `key` differs from its neighbors at another offset. It is then often
+        // outside the node.
+        match search(from, to) {
+            Err(at) if at == from && at > 0 && key <= self.rows[at - 1].key() => {
+                if key < self.rows[0].key() {
+                    Err(0)
+                } else {
+                    search(0, from)
+                }
+            }
+            Err(at) if at == to && at < count && key >= self.rows[at].key() => {
+                if key > self.rows[count - 1].key() {
+                    Err(count)
+                } else {
+                    search(to, count)
+                }
+            }
+            found => found,
         }
     }
 
@@ -127,30 +131,42 @@ impl Node {
             .find_map(|child| child.first_after(key))
     }
 
-    fn rebuild_heads(&mut self) {
-        self.skip = match (self.rows.first(), self.rows.last()) {
-            (Some(first), Some(last)) => shared_prefix(first.key(), last.key()),
-            _ => 0,
+    /// Records where row `at` begins to differ from the row before it. Returns whether `offsets` changed.
+    fn add_offset(&mut self, at: usize) -> bool {
+        let Some([before, row]) = self.rows.get(at.wrapping_sub(1)..at + 1) else {
+            return false;
         };
-        let skip = self.skip;
+        let offset = u16::try_from(shared_prefix(before.key(), row.key())).unwrap_or(NO_OFFSET);
+        let slot = self.offsets.iter().position(|known| *known >= offset);
+        let Some(slot) = slot.filter(|slot| self.offsets[*slot] != offset) else {
+            return false;
+        };
+        self.offsets[slot..].rotate_right(1);
+        self.offsets[slot] = offset;
+        true
+    }
+
+    fn rebuild_heads(&mut self) {
+        self.offsets = [NO_OFFSET; 8];
+        for at in 1..self.rows.len() {
+            self.add_offset(at);
+        }
+        let offsets = self.offsets;
         self.heads.clear();
         self.heads
-            .extend(self.rows.iter().map(|row| head(row.key(), skip)));
+            .extend(self.rows.iter().map(|row| head(row.key(), offsets)));
     }
 
     fn put(&mut self, at: usize, row: MemtableRow, child: Option<Arc<Node>>) {
-        let edge = at == 0 || at == self.rows.len();
         self.rows.insert(at, row);
         if let Some(child) = child {
             self.children.insert(at, child);
         }
-        // Only a new first or last key can shorten the prefix that all share.
-        if edge
-            && shared_prefix(self.rows[0].key(), self.rows[self.rows.len() - 1].key()) != self.skip
-        {
+        if self.add_offset(at) || self.add_offset(at + 1) {
             self.rebuild_heads();
         } else {
-            self.heads.insert(at, head(self.rows[at].key(), self.skip));
+            self.heads
+                .insert(at, head(self.rows[at].key(), self.offsets));
         }
     }
 
@@ -497,6 +513,17 @@ mod tests {
                 }
             }
         }
+    }
+
+    /// Row keys have a shard, then bytes that rarely differ, and then the object's key.
+    #[test]
+    fn heads_tell_apart_keys_with_a_long_common_middle() {
+        let mut tree = Tree::default();
+        for number in (0..60u8).map(|number| number.wrapping_mul(37)) {
+            let key = [&[number % 2][..], b"/bucket/folder/", &[number]].concat();
+            put(&mut tree, &key, None);
+        }
+        assert!(tree.root.heads.is_sorted_by(|one, next| one < next));
     }
 
     /// The memory budget would leak if a removed row left anything in the sum.

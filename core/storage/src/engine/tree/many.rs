@@ -11,8 +11,10 @@ use super::{FANOUT, MemtableRow, Node, Tree};
 impl Node {
     /// Like `find`, but `None` if the key may belong to another leaf.
     fn find_within(&self, key: &[u8]) -> Option<Result<usize, usize>> {
-        let position = self.find(key);
-        (position != Err(0) && position != Err(self.rows.len())).then_some(position)
+        if key > self.rows.last()?.key() {
+            return None;
+        }
+        Some(self.find(key)).filter(|position| *position != Err(0))
     }
 }
 
