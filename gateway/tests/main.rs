@@ -10,6 +10,7 @@
 )]
 
 mod admin;
+mod allocator;
 mod apply;
 mod audit;
 mod backup;
