@@ -30,6 +30,10 @@ impl KeyHash {
         KeyHash(xxh3_128(key))
     }
 
+    pub(super) fn short(self) -> u32 {
+        (self.0 >> 64) as u32
+    }
+
     /// The upper half of the hash chooses the line.
     fn line(self, lines: u32) -> usize {
         (((self.0 >> 96) as u64 * u64::from(lines)) >> 32) as usize

@@ -188,10 +188,8 @@ impl ReceivedCheckpoint {
                 Arc::new(DamageList::default()),
             ))
         };
-        Export(Arc::new(SstableSet {
-            manifest: self.manifest.clone(),
-            sstables: self.manifest.sstables.iter().map(open).collect(),
-        }))
+        let sstables = self.manifest.sstables.iter().map(open).collect();
+        Export(Arc::new(SstableSet::new(self.manifest.clone(), sstables)))
     }
 }
 

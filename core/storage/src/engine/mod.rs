@@ -39,6 +39,7 @@ pub mod filter;
 mod gaps;
 #[cfg(test)]
 mod golden_tests;
+mod hot_rows;
 pub mod incoming;
 pub mod location_index;
 #[cfg(test)]

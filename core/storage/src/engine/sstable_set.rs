@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::filter::KeyHash;
+use super::hot_rows::HotRows;
 use super::manifest::EngineManifest;
 use super::merge_iterator::{MergeIterator, MergeSource};
 use super::sstable::Sstable;
@@ -17,9 +18,18 @@ pub struct SstableSet {
     pub(super) manifest: EngineManifest,
     /// Newest first.
     pub(super) sstables: Vec<Arc<Sstable>>,
+    hot_rows: HotRows,
 }
 
 impl SstableSet {
+    pub(super) fn new(manifest: EngineManifest, sstables: Vec<Arc<Sstable>>) -> SstableSet {
+        SstableSet {
+            manifest,
+            sstables,
+            hot_rows: HotRows::default(),
+        }
+    }
+
     pub fn manifest(&self) -> &EngineManifest {
         &self.manifest
     }
@@ -50,12 +60,14 @@ impl SstableSet {
             return Ok(None);
         }
         let hash = KeyHash::of(key);
-        for sstable in &self.sstables {
-            if let Some(found) = sstable.get(key, hash)? {
-                return Ok(Some(found));
+        self.hot_rows.find(key, hash, || {
+            for sstable in &self.sstables {
+                if let Some(found) = sstable.get(key, hash)? {
+                    return Ok(Some(found));
+                }
             }
-        }
-        Ok(None)
+            Ok(None)
+        })
     }
 
     /// Adds a cursor at `from` for every SSTable that may overlap the range. For `keep`, see

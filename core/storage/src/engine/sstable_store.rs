@@ -277,7 +277,7 @@ impl SstableStore {
             .iter()
             .map(|meta| opened(meta).unwrap_or_else(|| self.open_sstable(meta.clone())))
             .collect();
-        let new = Arc::new(SstableSet { manifest, sstables });
+        let new = Arc::new(SstableSet::new(manifest, sstables));
         let (new_files, old_files) = (self.files_of(&new.manifest), self.files_of(&old.manifest));
         if let Err(error) = self.write_manifest(&old, &new).await {
             // CURRENT may name this generation by now: its files must stay until a later switch has succeeded.

@@ -57,10 +57,7 @@ impl SstableStore {
             cache,
         } = options;
         let damage_list = Arc::new(DamageList::default());
-        let empty = SstableSet {
-            manifest: EngineManifest::empty(kind),
-            sstables: Vec::new(),
-        };
+        let empty = SstableSet::new(EngineManifest::empty(kind), Vec::new());
         SstableStore {
             disk,
             dir,
@@ -139,7 +136,7 @@ impl SstableStore {
                     .iter()
                     .map(|meta| store.open_sstable(meta.clone()))
                     .collect();
-                store.set = RwLock::new(Arc::new(SstableSet { manifest, sstables }));
+                store.set = RwLock::new(Arc::new(SstableSet::new(manifest, sstables)));
                 store.remove_orphans(&names);
                 if !whole {
                     // A copy of CURRENT or of the manifest is outdated, damaged or missing. A
