@@ -1,4 +1,4 @@
-//! GetObjectAttributes: parses the requested attributes and paginates parts.
+//! GetObjectAttributes: parses the requested attributes, and describes a page of parts.
 
 use super::checksum::Checksum;
 
@@ -66,22 +66,6 @@ pub struct PartsPage {
     pub truncated: bool,
 }
 
-impl PartsPage {
-    pub fn of(all: Vec<ObjectPart>, after: u32, max: u32) -> PartsPage {
-        let total = u32::try_from(all.len()).unwrap_or(u32::MAX);
-        let mut parts: Vec<_> = all.into_iter().filter(|part| part.number > after).collect();
-        let truncated = max > 0 && parts.len() > max as usize;
-        parts.truncate(max as usize);
-        PartsPage {
-            total,
-            max,
-            after,
-            parts,
-            truncated,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -95,30 +79,5 @@ mod tests {
         assert_eq!(parse([].into_iter()), Err(AttributesError::None));
         assert_eq!(parse([" ,"].into_iter()), Err(AttributesError::None));
         assert_eq!(parse(["etag"].into_iter()), Err(AttributesError::Unknown));
-    }
-
-    #[test]
-    fn paging_returns_every_part() {
-        let part = |number| ObjectPart {
-            number,
-            size: 1,
-            checksum: None,
-        };
-        let all = || vec![part(1), part(3), part(7)];
-        let (mut after, mut seen) = (0, Vec::new());
-        loop {
-            let page = PartsPage::of(all(), after, 2);
-            assert_eq!(page.total, 3);
-            seen.extend(page.parts.iter().map(|part| part.number));
-            if !page.truncated {
-                break;
-            }
-            after = seen.last().copied().unwrap_or(0);
-        }
-        assert_eq!(seen, [1, 3, 7]);
-        assert!(
-            !PartsPage::of(all(), 0, 0).truncated,
-            "an empty page is not truncated"
-        );
     }
 }

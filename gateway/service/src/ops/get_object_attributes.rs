@@ -1,5 +1,6 @@
 //! GetObjectAttributes: size, ETag and checksum of an object, and its parts if it was uploaded in parts.
 
+use minikv_base::types::content::Content;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::attributes::{ObjectPart, PartsPage};
@@ -12,6 +13,7 @@ use crate::ops::encryption;
 use crate::ops::error::while_replaced;
 use crate::ops::version::{BorrowedVersionRef, VersionAccess, part_record, parts_of, record_of};
 use crate::ops::{OpContext, OpError, VersionName, VersionReply, VersionResult};
+use crate::store::Version;
 use crate::tenancy::bucket::BucketRef;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -79,18 +81,24 @@ async fn look(
     let (checksum, labels) = (record.checksum, record.labels);
     let parts = match request.parts {
         Some((after, max)) if version.parts > 0 => {
-            let parts = parts_of(bucket, &version).await?;
+            let max = max.min(MAX_PAGE);
+            let parts = parts_of(bucket, &with_parts(&version, after, max)).await?;
             let algorithm = checksum.as_ref().map(|checksum| checksum.algorithm);
-            let lines = (1..).zip(parts).map(|(position, part)| {
+            let lines = parts.into_iter().zip(1..).map(|(part, line)| {
                 let record = part_record(part.number, &part.meta)?;
                 Ok(ObjectPart {
-                    number: position,
+                    number: after + line,
                     size: record.size(part.size),
                     checksum: algorithm.and_then(|a| record.checksum(a).cloned()),
                 })
             });
-            let lines = lines.collect::<Result<_, OpError>>()?;
-            Some(PartsPage::of(lines, after, max.min(MAX_PAGE)))
+            Some(PartsPage {
+                total: version.parts,
+                max,
+                after,
+                parts: lines.collect::<Result<_, OpError>>()?,
+                truncated: max > 0 && after.saturating_add(max) < version.parts,
+            })
         }
         _ => None,
     };
@@ -104,4 +112,21 @@ async fn look(
         parts,
     };
     Ok(VersionReply::new(attributes, &version))
+}
+
+/// The version, reduced to at most `max` of the parts that follow its first `skipped` ones.
+fn with_parts(version: &Version, mut skipped: u32, mut max: u32) -> Version {
+    let mut version = version.clone();
+    if let Content::Upload { parts, .. } = &mut version.content {
+        parts.retain_mut(|(first, last)| {
+            let count = *last - *first + 1;
+            let passed = skipped.min(count);
+            let taken = max.min(count - passed);
+            (skipped, max) = (skipped - passed, max - taken);
+            *first += passed;
+            *last = *first + taken.saturating_sub(1);
+            taken > 0
+        });
+    }
+    version
 }
