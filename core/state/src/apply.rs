@@ -9,7 +9,8 @@
 //! * A `TryAgain` changes nothing at all. A rejection changes only its session, its receipt and the
 //!   stage that it claimed.
 //! * An entry takes at most `MAX_OPERATIONS` engine operations, besides its writes to the key index
-//!   (but see `transact::MAX_INLINE_PUTS`). Longer work continues in further entries.
+//!   (a long entry takes up to three times as many: `NewChanges::is_long_entry`). Longer work
+//!   continues in further entries.
 //!
 //! Elsewhere: the context that rules run in (`apply_context`), the rows they read and write (`write_set`).
 
@@ -157,6 +158,7 @@ fn apply_released(applying: &mut ApplyContext, body: &Body) -> Result<Done, Stop
         Body::Abandon(abandon) => applying.abandon(abandon),
         Body::Delete(delete) => applying.delete(delete),
         Body::DeleteVersion(delete) => applying.delete_version(delete),
+        Body::DeleteVersions(batch) => applying.delete_versions(batch),
         Body::Copy(copy) => applying.copy(copy),
         Body::SetTags(set) => applying.set_tags(set),
         Body::SetLock(set) => applying.set_lock(set),

@@ -53,6 +53,8 @@ pub enum Done {
     Usage(row::Usage),
     /// A new id or revision.
     Number(u64),
+    /// One result for each independent item of the entry, in order.
+    Each(Vec<ApplyResult>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -166,6 +168,9 @@ impl Done {
             Done::Prepared(writes, at) => transacted_to_wire(writes, Some(at)),
             Done::Usage(usage) => What::Usage(*usage),
             Done::Number(number) => What::Number(*number),
+            Done::Each(results) => What::Each(wire::Answers {
+                answers: results.iter().map(ApplyResult::to_wire).collect(),
+            }),
         };
         wire::Done { what: Some(what) }
     }
@@ -197,6 +202,10 @@ impl Done {
             }
             What::Usage(usage) => Done::Usage(usage),
             What::Number(number) => Done::Number(number),
+            What::Each(each) => {
+                let results = each.answers.into_iter().map(ApplyResult::of_wire);
+                Done::Each(results.collect::<Result<_, _>>()?)
+            }
         })
     }
 }

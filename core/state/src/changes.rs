@@ -48,7 +48,8 @@ pub(super) struct NewChanges {
     rows: Vec<row::Change>,
     /// `row::Txn::prepared`, if the entry finishes a two-phase commit.
     pub txn: Option<row::FeedToken>,
-    /// Whether the entry may exceed the limit on engine operations (`transact::MAX_INLINE_PUTS`).
+    /// Whether the entry may exceed the limit on engine operations (`transact::MAX_INLINE_PUTS`,
+    /// `delete::MAX_DELETED`, `lifecycle::MAX_BATCH_OPERATIONS`).
     pub is_long_entry: bool,
 }
 

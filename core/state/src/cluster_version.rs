@@ -28,6 +28,7 @@
 //!                receipts; renewals in transactions; sequences of writes
 //!                shared checks, reservations and positions of transactions (`txn_order`)
 //!                MinIO's lifecycle actions (`Expire.ends_history`, `Expire.under_marker`)
+//!                `DeleteVersions`; `Expire.newer` in an `ExpireBatch`
 //! ```
 //! This build may write everything up to version 19 from its start, because every store migrates to
 //! that version (`node::migration`).
@@ -79,9 +80,12 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Body::FreezeVshard(_) | Body::AdoptVshard(_) | Body::DropVshard(_) => {
             ClusterVersion(ClusterVersion::NEWEST.0 + 1)
         }
-        Body::AgeReceipts(_) => ClusterVersion::V20,
+        Body::AgeReceipts(_) | Body::DeleteVersions(_) => ClusterVersion::V20,
         Body::Expire(expire) if is_of_history(expire) => ClusterVersion::V20,
         Body::ExpireBatch(batch) if batch.items.iter().any(is_of_history) => ClusterVersion::V20,
+        Body::ExpireBatch(batch) if batch.items.iter().any(|item| item.newer > 0) => {
+            ClusterVersion::V20
+        }
         Body::Commit(commit) if commit.receipt.is_some() => ClusterVersion::V20,
         Body::Transact(wire::Transact { part: Some(part) })
         | Body::Prepare(wire::Prepare {
@@ -167,6 +171,7 @@ mod tests {
     ];
     const OF_LATER_VERSIONS: &[std::ops::RangeInclusive<u32>] = &[
         14..=14,
+        35..=35,
         46..=49,
         80..=80,
         82..=82,

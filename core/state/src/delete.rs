@@ -1,4 +1,4 @@
-//! Deletes a key, which may only add a delete marker, or permanently deletes one of its versions.
+//! Deletes a key, which may only add a delete marker, or permanently deletes its versions.
 
 use minikv_base::ids::VersionId;
 use minikv_base::types::Deleted;
@@ -6,9 +6,19 @@ use minikv_base::types::content::Malformed;
 use minikv_proto::{entry as wire, row};
 
 use super::apply_context::{ApplyContext, Stop, WriteTarget};
-use super::apply_result::Done;
+use super::apply_result::{ApplyResult, Done, TryAgain};
 use super::conditions;
 use super::version::VersionRef;
+
+/// The maximum number of items in a `DeleteVersions`, which may exceed `MAX_OPERATIONS`.
+pub const MAX_DELETED: usize = 32;
+
+/// A version that is about to be deleted permanently.
+struct Removal {
+    write_target: WriteTarget,
+    current: row::Current,
+    gone: row::Version,
+}
 
 impl ApplyContext<'_> {
     pub fn delete(&mut self, delete: &wire::Delete) -> Result<Done, Stop> {
@@ -55,6 +65,31 @@ impl ApplyContext<'_> {
     }
 
     pub fn delete_version(&mut self, delete: &wire::DeleteVersion) -> Result<Done, Stop> {
+        let removal = self.plan_removal(delete)?;
+        self.carry_out_removal(removal)
+    }
+
+    /// Gives each item the result that it would have in an entry of its own, or a `TryAgain`.
+    pub(crate) fn delete_versions(&mut self, batch: &wire::DeleteVersions) -> Result<Done, Stop> {
+        if batch.items.len() > MAX_DELETED {
+            return Err(Malformed("batch of deletes").into());
+        }
+        self.changes.is_long_entry = true;
+        let mut results = Vec::with_capacity(batch.items.len());
+        for (number, delete) in batch.items.iter().enumerate() {
+            let earlier = &batch.items[..number];
+            results.push(match self.plan_allowed_removal(delete, earlier) {
+                Ok(removal) => ApplyResult::Done(self.carry_out_removal(removal)?),
+                Err(Stop::Refused(refusal)) => ApplyResult::Refused(refusal),
+                Err(Stop::TryAgain(again)) => ApplyResult::TryAgain(again),
+                Err(stop @ Stop::Engine(_)) => return Err(stop),
+            });
+        }
+        Ok(Done::Each(results))
+    }
+
+    /// Finds the version and checks the conditions. Changes no row.
+    fn plan_removal(&mut self, delete: &wire::DeleteVersion) -> Result<Option<Removal>, Stop> {
         let write_target = self.write_target(delete.target.as_ref())?;
         let current = self.current(&write_target)?;
         let version = match delete.version.ok_or(Malformed("no version"))? {
@@ -63,16 +98,50 @@ impl ApplyContext<'_> {
         };
         let found = self.find_named(&write_target, &current, version)?;
         conditions::check(delete.conditions.as_ref(), found.as_ref())?;
-        let Some(gone) = found else {
+        self.bypass_governance = delete.bypass_governance;
+        Ok(found.map(|gone| Removal {
+            write_target,
+            current,
+            gone,
+        }))
+    }
+
+    /// Also checks the version's protection. `remove` does so only after it has changed rows, and one
+    /// item of an entry cannot be undone.
+    fn plan_allowed_removal(
+        &mut self,
+        delete: &wire::DeleteVersion,
+        earlier: &[wire::DeleteVersion],
+    ) -> Result<Option<Removal>, Stop> {
+        let Some(removal) = self.plan_removal(delete)? else {
+            return Ok(None);
+        };
+        let (write_target, gone) = (&removal.write_target, &removal.gone);
+        self.check_lock(gone)?;
+        let has_key = |other: &wire::DeleteVersion| {
+            let target = other.target.as_ref();
+            target.is_some_and(|target| target.key == write_target.key)
+        };
+        match self.check_snapshots(write_target, gone) {
+            // This check sees the state before the entry. A marker is protected only while it hides a
+            // version, and an earlier item may have removed the last one.
+            Err(Stop::Refused(_)) if gone.delete_marker && earlier.iter().any(has_key) => {
+                Err(TryAgain::NotYet.into())
+            }
+            checked => checked.map(|()| Some(removal)),
+        }
+    }
+
+    fn carry_out_removal(&mut self, removal: Option<Removal>) -> Result<Done, Stop> {
+        let Some(removal) = removal else {
             return Ok(Done::Deleted(Deleted::default()));
         };
         let deleted = Deleted {
-            removed_marker: gone.delete_marker,
+            removed_marker: removal.gone.delete_marker,
             existed: true,
             ..Deleted::default()
         };
-        self.bypass_governance = delete.bypass_governance;
-        self.remove(&write_target, current, gone)?;
+        self.remove(&removal.write_target, removal.current, removal.gone)?;
         Ok(Done::Deleted(deleted))
     }
 }

@@ -165,6 +165,14 @@ pub(crate) fn is_future(stored_ms: u64, now_ms: u64) -> bool {
 pub fn checks_lock(view: &dyn View, body: &Body) -> Result<bool, EngineError> {
     let target = match body {
         Body::DeleteVersion(delete) => delete.target.as_ref(),
+        Body::DeleteVersions(batch) => {
+            for delete in &batch.items {
+                if may_have_locks(view, delete.target.as_ref())? {
+                    return Ok(true);
+                }
+            }
+            None
+        }
         Body::SetLock(set) => set.target.as_ref(),
         Body::Expire(expire) if is_noncurrent(expire) => expire.target.as_ref(),
         // A batch belongs to one bucket.
@@ -175,6 +183,10 @@ pub fn checks_lock(view: &dyn View, body: &Body) -> Result<bool, EngineError> {
             .and_then(|expire| expire.target.as_ref()),
         _ => None,
     };
+    may_have_locks(view, target)
+}
+
+fn may_have_locks(view: &dyn View, target: Option<&wire::Target>) -> Result<bool, EngineError> {
     target.map_or(Ok(false), |target| {
         read::may_have_locks(view, BucketId(target.bucket), target.epoch)
     })

@@ -19,7 +19,7 @@ pub mod command;
 mod conditions;
 mod content;
 mod copy;
-mod delete;
+pub mod delete;
 mod directory;
 mod drives;
 pub mod entry;

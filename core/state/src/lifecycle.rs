@@ -38,9 +38,58 @@ const MAX_NEWER_ROWS: usize = 600;
 /// The maximum number of items in an `ExpireBatch`.
 pub const MAX_EXPIRED: usize = 32;
 
+/// The number of newer versions that a leader lets one `ExpireBatch` count. The rest of the entry's
+/// operations are for the delete markers among them.
+const MAX_COUNTED: u32 = 600;
+
+/// An `ExpireBatch` that has taken this many operations is rejected instead of counting again.
+const MAX_BATCH_OPERATIONS: u32 = 1500;
+
 /// Whether an expiration takes few enough engine operations to be part of an `ExpireBatch`.
 pub fn fits_batch(expire: &wire::Expire) -> bool {
-    expire.newer == 0 && !matches!(expire.what, Some(What::Upload(_)))
+    !matches!(expire.what, Some(What::Upload(_)))
+}
+
+/// For each item of a batch, the number of newer versions that must be counted for it.
+///
+/// A batch succeeds only as a whole. The versions that were counted for one item are therefore still
+/// there for the items right after it that remove older versions of the same key.
+fn versions_to_count(items: &[wire::Expire]) -> impl Iterator<Item = u32> {
+    let mut counted = 0;
+    items.iter().enumerate().map(move |(number, item)| {
+        let previous = items[..number].last();
+        if !previous.is_some_and(|previous| is_older_version(item, previous)) {
+            counted = 0;
+        }
+        if item.newer <= counted {
+            return 0;
+        }
+        counted = item.newer;
+        counted
+    })
+}
+
+fn is_older_version(item: &wire::Expire, other: &wire::Expire) -> bool {
+    matches!((&item.what, &other.what),
+        (Some(What::Noncurrent(seq)), Some(What::Noncurrent(other))) if seq < other)
+        && item.target == other.target
+}
+
+/// Splits expirations into batches that do not count too many versions. Consecutive items of one key
+/// stay together, so that the batches are independent.
+pub fn split_batches(items: &[wire::Expire]) -> Vec<&[wire::Expire]> {
+    let (mut batches, mut start, mut end, mut total) = (Vec::new(), 0, 0, 0);
+    for of_key in items.chunk_by(|item, next| item.target == next.target) {
+        let count: u32 = versions_to_count(of_key).sum();
+        if total > 0 && total + count > MAX_COUNTED {
+            batches.push(&items[start..end]);
+            (start, total) = (end, 0);
+        }
+        end += of_key.len();
+        total += count;
+    }
+    batches.push(&items[start..]);
+    batches
 }
 
 /// Whether an expiration is a step in deleting all versions of a key.
@@ -48,13 +97,26 @@ pub fn is_of_history(expire: &wire::Expire) -> bool {
     expire.ends_history || expire.under_marker != 0
 }
 
+/// How many newer versions there must be, and how they are counted.
+#[derive(Clone, Copy)]
+enum Count {
+    /// Reads all rows up to `MAX_NEWER_ROWS`. An `Expire` must take the same operations in every
+    /// release, because their number decides how much of the change feed it trims.
+    All(u32),
+    /// Stops at this number, and so before the tombstones of the versions that have already expired.
+    UpTo(u32),
+}
+
 impl ApplyContext<'_> {
     pub(crate) fn expire_batch(&mut self, batch: &wire::ExpireBatch) -> Result<Done, Stop> {
         if batch.items.len() > MAX_EXPIRED || !batch.items.iter().all(fits_batch) {
             return Err(Malformed("batch of expirations").into());
         }
-        for (number, expire) in batch.items.iter().enumerate() {
-            if !matches!(self.expire(expire)?, Done::Deleted(deleted) if deleted.existed) {
+        let counts = versions_to_count(&batch.items);
+        for (number, (expire, count)) in batch.items.iter().zip(counts).enumerate() {
+            self.changes.is_long_entry |= count > 0;
+            let is_too_long = count > 0 && self.ledger.operations() > MAX_BATCH_OPERATIONS;
+            if is_too_long || !self.expire_item(expire, Count::UpTo(count))?.existed {
                 return Err(Refusal::CheckFailed(number as u32).into());
             }
         }
@@ -62,15 +124,19 @@ impl ApplyContext<'_> {
     }
 
     pub fn expire(&mut self, expire: &wire::Expire) -> Result<Done, Stop> {
+        self.expire_item(expire, Count::All(expire.newer))
+            .map(Done::Deleted)
+    }
+
+    fn expire_item(&mut self, expire: &wire::Expire, count: Count) -> Result<Deleted, Stop> {
         let write_target = self.write_target(expire.target.as_ref())?;
         let what = expire.what.as_ref().ok_or(Malformed("nothing to expire"))?;
-        let deleted = match what {
+        Ok(match what {
             What::Newest(seq) => self.expire_newest(&write_target, *seq, expire)?,
-            What::Noncurrent(seq) => self.expire_noncurrent(&write_target, *seq, expire)?,
+            What::Noncurrent(seq) => self.expire_noncurrent(&write_target, *seq, expire, count)?,
             What::LoneMarker(seq) => self.expire_lone_marker(&write_target, *seq)?,
             What::Upload(name) => self.expire_upload(&write_target, name)?,
-        };
-        Ok(Done::Deleted(deleted))
+        })
     }
 
     fn expire_newest(
@@ -111,6 +177,7 @@ impl ApplyContext<'_> {
         write_target: &WriteTarget,
         seq: u64,
         expire: &wire::Expire,
+        count: Count,
     ) -> Result<Deleted, Stop> {
         let current = self.current(write_target)?;
         let key = keys::older(
@@ -125,7 +192,7 @@ impl ApplyContext<'_> {
         let newest = current.version.as_ref().map_or(0, |newest| newest.seq);
         if crc64(&gone.tags) != expire.tags_crc64
             || ![0, newest].contains(&expire.under_marker)
-            || !self.has_newer(write_target, seq, expire.newer)?
+            || !self.has_newer(write_target, seq, count)?
         {
             return Ok(Deleted::default());
         }
@@ -138,17 +205,18 @@ impl ApplyContext<'_> {
         Ok(deleted)
     }
 
-    /// Whether there are at least `wanted` versions with content between this one and the newest.
+    /// Whether there are enough versions with content between this one and the newest.
     fn has_newer(
         &mut self,
         write_target: &WriteTarget,
         seq: u64,
-        wanted: u32,
+        count: Count,
     ) -> Result<bool, Stop> {
+        let (Count::All(wanted) | Count::UpTo(wanted)) = count;
         if wanted == 0 {
             return Ok(true);
         }
-        let between = KeyRange {
+        let mut between = KeyRange {
             from: keys::olders_of_key(write_target.vshard, write_target.bucket, &write_target.key)
                 .from,
             to: keys::older(
@@ -158,10 +226,22 @@ impl ApplyContext<'_> {
                 seq,
             ),
         };
-        let mut found = 0;
-        for (key, row) in self.ledger.scan(&between, MAX_NEWER_ROWS)? {
-            let version: row::Version = decode(&key, row)?;
-            found += u32::from(!version.delete_marker);
+        let (mut found, mut left) = (0, MAX_NEWER_ROWS);
+        while found < wanted && left > 0 {
+            let limit = match count {
+                Count::All(_) => left,
+                Count::UpTo(_) => left.min((wanted - found) as usize),
+            };
+            let rows = self.ledger.scan(&between, limit)?;
+            left -= limit;
+            match rows.get(limit - 1) {
+                Some((last, _)) => between.from = keys::just_after(last),
+                None => left = 0,
+            }
+            for (key, row) in rows {
+                let version: row::Version = decode(&key, row)?;
+                found += u32::from(!version.delete_marker);
+            }
         }
         Ok(found >= wanted)
     }

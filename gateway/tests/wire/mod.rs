@@ -29,6 +29,7 @@ mod lifecycle;
 mod listings;
 mod locks;
 mod long_copies;
+mod many_items;
 mod minio;
 mod multipart;
 mod objects;

@@ -26,7 +26,7 @@ use crate::wire::cluster::GatewayCluster;
 pub const ACCESS_KEY: &str = "AKTEST";
 pub const SECRET_KEY: &str = "secret/of+the=test";
 
-fn root() -> Credentials {
+pub fn root() -> Credentials {
     Credentials {
         access_key: ACCESS_KEY.to_owned(),
         secret_key: SECRET_KEY.to_owned(),
@@ -38,7 +38,7 @@ pub struct World {
     pub service: S3Service,
     pub keys: Arc<KeyStore>,
     pub ops: OpContext,
-    node: Arc<Node>,
+    pub node: Arc<Node>,
     dir: tempfile::TempDir,
     /// If set, `node` is a gateway of this cluster.
     pub cluster: Option<GatewayCluster>,
@@ -126,7 +126,7 @@ impl World {
         world
     }
 
-    fn serving(
+    pub fn serving(
         node: Arc<Node>,
         dir: tempfile::TempDir,
         region: Option<&str>,

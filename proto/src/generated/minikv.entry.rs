@@ -22,7 +22,7 @@ pub struct Entry {
     pub payload_len: u32,
     #[prost(
         oneof = "entry::Body",
-        tags = "10, 11, 12, 13, 14, 20, 21, 22, 23, 24, 25, 26, 27, 29, 30, 31, 32, 33, 34, 40, 41, 45, 46, 47, 48, 49, 50, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 75, 80, 82, 84, 90, 91, 92, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109, 110, 111, 112, 120, 121, 122, 140, 141"
+        tags = "10, 11, 12, 13, 14, 20, 21, 22, 23, 24, 25, 26, 27, 29, 35, 30, 31, 32, 33, 34, 40, 41, 45, 46, 47, 48, 49, 50, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 75, 80, 82, 84, 90, 91, 92, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109, 110, 111, 112, 120, 121, 122, 140, 141"
     )]
     pub body: ::core::option::Option<entry::Body>,
 }
@@ -58,6 +58,8 @@ pub mod entry {
         SetTags(super::SetTags),
         #[prost(message, tag = "29")]
         SetLock(super::SetLock),
+        #[prost(message, tag = "35")]
+        DeleteVersions(super::DeleteVersions),
         #[prost(message, tag = "30")]
         CreateUpload(super::CreateUpload),
         #[prost(message, tag = "31")]
@@ -423,6 +425,13 @@ pub mod delete_version {
         Seq(u64),
     }
 }
+/// Applies up to 32 independent deletes, in order. Each has its own result (`Done.each`), and one
+/// that is not done has no effect. Needs cluster version 20.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeleteVersions {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<DeleteVersion>,
+}
 /// Creates a new version of a key from another version in the same shard. The two share their data.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Copy {
@@ -625,7 +634,8 @@ pub mod expire {
     }
 }
 /// Removes up to 32 versions, in order. If one of them is not removed, the entry is rejected and
-/// has no effect. No item may name an upload or set `newer`. Needs cluster version 9.
+/// has no effect. No item may name an upload. Needs cluster version 9, or 20 if an item sets
+/// `newer`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExpireBatch {
     #[prost(message, repeated, tag = "1")]
@@ -1306,7 +1316,7 @@ pub mod answer {
 pub struct Done {
     #[prost(
         oneof = "done::What",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16"
     )]
     pub what: ::core::option::Option<done::What>,
 }
@@ -1347,7 +1357,15 @@ pub mod done {
         /// The id of a new tenant or node, or the new revision of a row.
         #[prost(uint64, tag = "15")]
         Number(u64),
+        #[prost(message, tag = "16")]
+        Each(super::Answers),
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Answers {
+    /// One for each item of the entry, in order.
+    #[prost(message, repeated, tag = "1")]
+    pub answers: ::prost::alloc::vec::Vec<Answer>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Nothing {}

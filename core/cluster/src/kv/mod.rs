@@ -35,6 +35,7 @@ pub mod snapshots;
 mod stage;
 mod transact;
 mod uploads;
+mod version_deletes;
 mod whole_changes;
 mod write_batch;
 

@@ -457,6 +457,7 @@ pub(super) fn unexpected(done: &Done) -> KvError {
         Done::Transacted(_) | Done::Prepared(..) => "transaction writes",
         Done::Usage(_) => "usage",
         Done::Number(_) => "number",
+        Done::Each(_) => "results of items",
     };
     KvError::Unknown(format!("unexpected result type: {kind}"))
 }

@@ -1,7 +1,7 @@
 //! Commits the independent writes of one call with few entries.
 //!
 //! Unconditional deletes and small puts that are issued together for the same group share one
-//! entry (`shard::shared_entry`).
+//! entry (`shard::shared_entry`). So do deletes of versions (`version_deletes`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::Kv;
+use super::version_deletes::QueuedDeletes;
 use crate::shard::shared_entry::{OpenEntry, SharedResult, SharedWrite, written};
 
 /// Concurrent writes with an entry of their own. More would starve other calls.
@@ -32,13 +33,15 @@ pub struct WriteBatch {
     /// For each group, the entry that collects deletes (`true`) and the one that collects puts.
     /// They are separate because deletes are accepted on a full disk.
     open: Mutex<BTreeMap<(GroupId, bool), JoinableEntry>>,
-    separate: Semaphore,
+    pub(super) version_deletes: QueuedDeletes,
+    pub(super) separate: Semaphore,
 }
 
 impl Default for WriteBatch {
     fn default() -> WriteBatch {
         WriteBatch {
             open: Mutex::default(),
+            version_deletes: QueuedDeletes::default(),
             separate: Semaphore::new(MAX_SEPARATE),
         }
     }

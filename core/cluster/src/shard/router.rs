@@ -127,18 +127,23 @@ impl Router {
         })
     }
 
-    /// Whether transactions share checks, yield to reservations and are recorded for readers. Unlike
-    /// `may_write`, this does not make a single node raise its version, which would prevent a rollback.
+    /// Whether transactions share checks, yield to reservations and are recorded for readers.
     pub(crate) fn orders_transactions(&self) -> bool {
+        self.has_version(ClusterVersion::V20)
+    }
+
+    /// Unlike `may_write`, this does not make a single node raise its version, which would prevent a
+    /// rollback.
+    pub(crate) fn has_version(&self, version: ClusterVersion) -> bool {
         let cache = &self.cluster_cache;
         // The cache is refreshed only periodically, so it lags even in a cluster that was just founded.
-        if cache.version() < ClusterVersion::V20
+        if cache.version() < version
             && let Some(directory) = self.groups.find(GroupId::DIRECTORY)
             && let Ok(stored) = VersionRow::read(&*directory.replica.view())
         {
             cache.learn_version(stored.version());
         }
-        cache.version() >= ClusterVersion::V20
+        cache.version() >= version
     }
 
     pub fn directory(&self) -> Result<Arc<Group>, KvError> {

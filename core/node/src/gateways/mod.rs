@@ -282,6 +282,7 @@ fn is_of_clients(body: &Body) -> bool {
             | Body::Abandon(_)
             | Body::Delete(_)
             | Body::DeleteVersion(_)
+            | Body::DeleteVersions(_)
             | Body::Copy(_)
             | Body::SetTags(_)
             | Body::SetLock(_)

@@ -35,6 +35,8 @@ pub enum LifecyclePosition {
 pub struct LifecyclePage {
     /// Where the next page begins. `None`: that was the last one.
     pub next: Option<LifecyclePosition>,
+    /// Number of rows read.
+    pub rows: usize,
     /// Number of versions shown.
     pub seen: usize,
     /// Number of keys skipped because a transaction holds them.
@@ -71,14 +73,20 @@ pub fn lifecycle_page(
             (Some(key), Some((*seq, older)))
         }
     };
-    let mut rows = 0;
     if let (Some(key), Some((seq, older))) = (after, within) {
         let range = KeyRange {
             from: keys::just_after(&keys::older(vshard, bucket, key, seq)),
             to: keys::olders_of_key(vshard, bucket, key).to,
         };
         let mut olders = view.scan(&range.from, &range.to).peekable();
-        page.next = older.show(key, &mut olders, &mut rows, max_rows, &mut page.seen, show)?;
+        page.next = older.show(
+            key,
+            &mut olders,
+            &mut page.rows,
+            max_rows,
+            &mut page.seen,
+            show,
+        )?;
         if page.next.is_some() {
             return Ok(page);
         }
@@ -93,11 +101,11 @@ pub fn lifecycle_page(
     let mut olders = view.scan(&from_older, &all_older.to).peekable();
     let mut last = after.cloned();
     for found in view.scan(&from_current, &all.to) {
-        if rows >= max_rows {
+        if page.rows >= max_rows {
             page.next = last.map(LifecyclePosition::Key);
             return Ok(page);
         }
-        rows += 1;
+        page.rows += 1;
         let (row_key, found) = found?;
         let (_, key) =
             keys::parse_current(&row_key).ok_or_else(|| damaged(&row_key, "key of an object"))?;
@@ -106,7 +114,7 @@ pub fn lifecycle_page(
         // Skip older rows that sort before this key. They belong to a key without a newest version,
         // on which a transaction is about to finish.
         while next_key(&mut olders)?.is_some_and(|older| *older < own.from) {
-            rows += 1;
+            page.rows += 1;
             olders.next();
         }
         let alone = next_key(&mut olders)?.is_none_or(|older| *older >= own.to);
@@ -127,8 +135,14 @@ pub fn lifecycle_page(
                     olders.next_if(|row| row.as_ref().map_or(true, |(older, _)| *older < own.to))
                 })
                 .peekable();
-                page.next =
-                    older.show(&key, &mut of_key, &mut rows, max_rows, &mut page.seen, show)?;
+                page.next = older.show(
+                    &key,
+                    &mut of_key,
+                    &mut page.rows,
+                    max_rows,
+                    &mut page.seen,
+                    show,
+                )?;
                 if page.next.is_some() {
                     return Ok(page);
                 }

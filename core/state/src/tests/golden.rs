@@ -656,6 +656,7 @@ fn file_of(body: &Body) -> &'static str {
         Body::Abandon(_) => "abandon",
         Body::Delete(_) => "delete",
         Body::DeleteVersion(_) => "delete_version",
+        Body::DeleteVersions(_) => "delete_versions",
         Body::SetTags(_) => "set_tags",
         Body::SetLock(_) => "set_lock",
         Body::Copy(_) => "copy",
@@ -711,7 +712,7 @@ fn file_of(body: &Body) -> &'static str {
     }
 }
 
-const KINDS: usize = 63;
+const KINDS: usize = 64;
 
 pub(super) fn target() -> Option<wire::Target> {
     Some(wire::Target {
@@ -871,6 +872,14 @@ pub(super) fn all_entries() -> Vec<Body> {
             conditions: conditions(),
             version: Some(wire::delete_version::Version::Seq(4)),
             bypass_governance: false,
+        }),
+        Body::DeleteVersions(wire::DeleteVersions {
+            items: vec![wire::DeleteVersion {
+                target: target(),
+                conditions: conditions(),
+                version: Some(wire::delete_version::Version::Seq(4)),
+                bypass_governance: true,
+            }],
         }),
         Body::SetLock(wire::SetLock {
             target: target(),
@@ -1205,6 +1214,14 @@ fn golden_answers() {
         ),
         ("done_usage", ApplyResult::Done(Done::Usage(usage()))),
         ("done_number", ApplyResult::Done(Done::Number(15))),
+        (
+            "done_each",
+            ApplyResult::Done(Done::Each(vec![
+                ApplyResult::Done(Done::Deleted(Deleted::default())),
+                ApplyResult::Refused(Refusal::Locked),
+                ApplyResult::TryAgain(TryAgain::NotYet),
+            ])),
+        ),
         (
             "refused_precondition_failed",
             ApplyResult::Refused(Refusal::PreconditionFailed),

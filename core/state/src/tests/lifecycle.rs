@@ -130,7 +130,7 @@ fn batch_has_no_effect_if_an_object_changed_or_it_exceeds_a_limit() {
         ApplyResult::Refused(Refusal::CheckFailed(2))
     );
     let costly = wire::Expire {
-        newer: 1,
+        what: Some(What::Upload(name_of(w.clone().create_upload(b, "0")))),
         ..items[0].clone()
     };
     for items in [items, vec![costly]] {

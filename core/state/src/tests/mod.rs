@@ -95,3 +95,5 @@ mod ttl_model;
 mod txn_order;
 #[cfg(test)]
 mod uploads;
+#[cfg(test)]
+mod version_batches;

@@ -122,8 +122,14 @@ impl World {
                 "the same entry produced a different outcome"
             );
         }
-        let is_long = matches!(&entry.body, Some(Body::Transact(transact))
-            if transact.part.as_ref().is_some_and(|part| part.writes.len() > MAX_ITEMS));
+        let is_long = match &entry.body {
+            Some(Body::Transact(wire::Transact { part: Some(part) })) => {
+                part.writes.len() > MAX_ITEMS
+            }
+            Some(Body::ExpireBatch(batch)) => batch.items.iter().any(|item| item.newer > 0),
+            Some(Body::DeleteVersions(_)) => true,
+            _ => false,
+        };
         assert!(
             applied.operations <= MAX_OPERATIONS * if is_long { 3 } else { 1 },
             "{} operations: {:?}",

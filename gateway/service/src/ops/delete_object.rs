@@ -118,6 +118,7 @@ pub(super) fn delete_one<'a>(
             key: &key,
             which,
             bypass_governance,
+            batch,
         };
         let deleted = match conditions.if_match_size {
             None => delete_as_stored(&delete, conditions).await?,
@@ -133,20 +134,24 @@ struct Delete<'a> {
     key: &'a ObjectKey,
     which: VersionSelector,
     bypass_governance: bool,
+    batch: Option<&'a WriteBatch>,
 }
 
 async fn delete_as_stored(delete: &Delete<'_>, conditions: Conditions) -> Result<Deleted, OpError> {
     let Delete { bucket, key, .. } = *delete;
-    let kv = delete.store.kv();
-    let deleted = kv
-        .delete_with_bypass(
-            bucket,
-            key.to_bytes(),
-            delete.which.clone(),
-            conditions,
-            delete.bypass_governance,
-        )
-        .await;
+    let (kv, name) = (delete.store.kv(), key.to_bytes());
+    let (which, bypass) = (delete.which.clone(), delete.bypass_governance);
+    let deleted = match delete.batch {
+        Some(batch) => {
+            batch
+                .delete_with_bypass(kv, bucket, name, which, conditions, bypass)
+                .await
+        }
+        None => {
+            kv.delete_with_bypass(bucket, name, which, conditions, bypass)
+                .await
+        }
+    };
     deleted.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))
 }
 

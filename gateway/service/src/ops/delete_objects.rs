@@ -7,12 +7,12 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::object::etag::quoted;
 
 use crate::ops::delete_object::delete_one;
-use crate::ops::{DeleteReply, OpContext, OpError, authorize};
+use crate::ops::{DeleteReply, OpContext, OpError, VersionName, authorize};
 use crate::store::{Conditions, WriteBatch};
 use crate::tenancy::bucket::BucketRef;
 
 pub const MAX_KEYS: usize = 1_000;
-/// Concurrent deletes per call if each needs its own entry: enough to share fsyncs, but few enough
+/// Concurrent deletes per call that no `WriteBatch` limits: enough to share fsyncs, but few enough
 /// not to starve other calls.
 pub(super) const AT_ONCE: usize = 64;
 
@@ -59,10 +59,13 @@ pub async fn delete_objects(
         are_moved = Box::pin(bucket.check_all_moved(&keys)).await?;
     }
     let (bypass, batch) = (request.bypass_governance, &WriteBatch::default());
-    let shares_entry = |target: &DeleteTarget| {
-        target.version.is_none() && target.conditions == Conditions::default()
+    // The batch limits the deletes that need an entry of their own, but not these lookups.
+    let needs_lookup = |target: &&DeleteTarget| {
+        let which = VersionName::select(target.version.as_deref());
+        target.conditions.if_match_size.is_some()
+            || which.is_ok_and(|which| bucket.depends_on_listed_id(&which))
     };
-    let at_once = if request.targets.iter().all(shares_entry) {
+    let at_once = if request.targets.iter().filter(needs_lookup).count() <= AT_ONCE {
         MAX_KEYS
     } else {
         AT_ONCE

@@ -12,8 +12,8 @@ use minikv_cluster::kv::lifecycle::{
     Due, ENDS_HISTORY, Lifecycle, Rank, Rules, StoredVersion, UnreadableRules,
 };
 use minikv_model::object::bucket_settings::ObjectSettings;
-use minikv_model::object::lifecycle;
 use minikv_model::object::lifecycle::due::LifecycleCandidate;
+use minikv_model::object::lifecycle::index::RuleIndex;
 use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::tags::Tags;
 
@@ -42,7 +42,8 @@ impl Lifecycle for LifecycleEvaluator {
         Ok(rules.map(|rules| {
             Arc::new(BucketRules {
                 sizes: rules.looks_at_sizes(),
-                rules,
+                expires_versions: rules.rules.iter().any(|rule| rule.expires_versions()),
+                rules: RuleIndex::new(rules),
                 day_ms: (self.day.as_millis() as u64).max(1),
             }) as Arc<dyn Rules>
         }))
@@ -55,7 +56,8 @@ impl Lifecycle for LifecycleEvaluator {
 
 /// The rules of one bucket.
 struct BucketRules {
-    rules: lifecycle::Lifecycle,
+    rules: RuleIndex,
+    expires_versions: bool,
     sizes: bool,
     day_ms: u64,
 }
@@ -74,19 +76,19 @@ impl BucketRules {
 impl Rules for BucketRules {
     fn prefixes(&self) -> Vec<Bytes> {
         let bytes = |prefix: &str| Bytes::copy_from_slice(prefix.as_bytes());
-        self.rules.prefixes().into_iter().map(bytes).collect()
+        self.rules.prefixes().map(bytes).collect()
     }
 
     fn expires_versions(&self) -> bool {
-        self.rules.rules.iter().any(|rule| rule.expires_versions())
+        self.expires_versions
     }
 
     fn due(&self, now_ms: u64, version: &StoredVersion<'_>) -> Option<Due> {
         let (key, day_ms) = (version.key, self.day_ms);
+        let mut matching = self.rules.matching(key);
         if version.rank == Rank::LoneMarker {
-            let due = self
-                .rules
-                .marker_is_due(now_ms, key, version.modified_ms, day_ms);
+            let due =
+                matching.any(|rules| rules.marker_is_due(now_ms, key, version.modified_ms, day_ms));
             return (due || self.ends_history(now_ms, version)).then_some(Due { newer: 0 });
         }
         let tags = Tags::decode(version.tags).ok()?;
@@ -96,20 +98,20 @@ impl Rules for BucketRules {
             size: self.size(version)?,
         };
         match version.rank {
-            Rank::Newest => {
-                let (at, _) = self.rules.expiry(&subject, version.modified_ms, day_ms)?;
-                (at <= now_ms).then_some(Due { newer: 0 })
-            }
+            Rank::Newest => matching
+                .filter_map(|rules| rules.expiry(&subject, version.modified_ms, day_ms))
+                .any(|(at, _)| at <= now_ms)
+                .then_some(Due { newer: 0 }),
             Rank::Noncurrent {
                 since_ms,
                 newer,
                 marker,
             } => {
                 let subject = (!marker).then_some(&subject);
-                let keep = self
-                    .rules
-                    .noncurrent_is_due(now_ms, key, subject, since_ms, newer, day_ms)?;
-                Some(Due { newer: keep })
+                let kept = matching.filter_map(|rules| {
+                    rules.noncurrent_is_due(now_ms, key, subject, since_ms, newer, day_ms)
+                });
+                Some(Due { newer: kept.min()? })
             }
             Rank::LoneMarker | Rank::HidingMarker => None,
         }
@@ -117,11 +119,12 @@ impl Rules for BucketRules {
 
     fn ends_history(&self, now_ms: u64, newest: &StoredVersion<'_>) -> bool {
         let (key, modified_ms, day_ms) = (newest.key, newest.modified_ms, self.day_ms);
+        let mut matching = self.rules.matching(key);
         if newest.rank != Rank::Newest {
             let is_begun = newest.meta[..] == *ENDS_HISTORY;
-            return self
-                .rules
-                .marker_ends_history(now_ms, key, modified_ms, is_begun, day_ms);
+            return matching.any(|rules| {
+                rules.marker_ends_history(now_ms, key, modified_ms, is_begun, day_ms)
+            });
         }
         let (Ok(tags), Some(size)) = (Tags::decode(newest.tags), self.size(newest)) else {
             return false;
@@ -131,13 +134,14 @@ impl Rules for BucketRules {
             tags: &tags,
             size,
         };
-        self.rules
-            .object_ends_history(now_ms, &object, modified_ms, day_ms)
+        matching.any(|rules| rules.object_ends_history(now_ms, &object, modified_ms, day_ms))
     }
 
     fn upload_is_due(&self, now_ms: u64, key: &[u8], created_ms: u64) -> bool {
-        let due = self.rules.abort(key, created_ms, self.day_ms);
-        due.is_some_and(|(at, _)| at <= now_ms)
+        self.rules
+            .matching(key)
+            .filter_map(|rules| rules.abort(key, created_ms, self.day_ms))
+            .any(|(at, _)| at <= now_ms)
     }
 }
 
@@ -146,7 +150,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use minikv_base::ids::{BucketId, TenantId};
     use minikv_model::object::bucket_settings::BucketSettings;
-    use minikv_model::object::lifecycle::{BucketLifecycleRule, Expiration, Filter};
+    use minikv_model::object::lifecycle::{self, BucketLifecycleRule, Expiration, Filter};
 
     use super::*;
 

@@ -73,13 +73,14 @@ impl Lifecycle {
         modified_ms: u64,
         day_ms: u64,
     ) -> Option<(u64, &BucketLifecycleRule)> {
-        let goes = self.enabled().filter_map(|rule| {
+        let matching = self.enabled().filter(|rule| rule.filter.fits(object));
+        let goes = matching.filter_map(|rule| {
             let at = match rule.expiration? {
                 Expiration::Days(days) => due_at(modified_ms, days, day_ms),
                 Expiration::Date(at) => at,
                 Expiration::Marker(_) => return None,
             };
-            rule.filter.fits(object).then_some((at, rule))
+            Some((at, rule))
         });
         // On equal dates, the first rule wins.
         goes.min_by_key(|(at, _)| *at)
@@ -165,18 +166,6 @@ impl Lifecycle {
             .min_by_key(|(at, _)| *at)
     }
 
-    /// Prefixes that cover every key a rule can match. They are sorted, and none is a prefix of
-    /// another.
-    pub fn prefixes(&self) -> Vec<&str> {
-        let mut all: Vec<&str> = self
-            .enabled()
-            .map(|rule| rule.filter.prefix.as_deref().unwrap_or_default())
-            .collect();
-        all.sort_unstable();
-        all.dedup_by(|next, kept| next.starts_with(*kept));
-        all
-    }
-
     pub fn looks_at_sizes(&self) -> bool {
         let looks = |filter: &Filter| filter.larger_than.is_some() || filter.smaller_than.is_some();
         self.enabled().any(|rule| looks(&rule.filter))
@@ -207,6 +196,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::super::Noncurrent;
+    use super::super::index::RuleIndex;
     use super::*;
     use crate::object::tags::Tagged;
 
@@ -294,7 +284,7 @@ mod tests {
         assert_eq!(days("logs/x", &none), Some(5));
         assert_eq!(days("logs/x", &tags), Some(3));
         assert_eq!(days("s/x", &none), Some(1));
-        assert_eq!(rules.prefixes(), [""]);
+        assert!(RuleIndex::new(rules).prefixes().eq([""]));
         let date = of(vec![
             rule("d", Expiration::Date(7)),
             rule("", Expiration::Days(1)),
@@ -428,9 +418,14 @@ mod tests {
             if marker(&together, now) {
                 prop_assert!(marker(&together, now + 1));
             }
+            let index = RuleIndex::new(together.clone());
+            let matching: usize = index.matching(key.as_bytes()).map(|of| of.rules.len()).sum();
+            let fitting = together.enabled().filter(|rule| rule.filter.fits_key(key.as_bytes()));
+            prop_assert_eq!(matching, fitting.count());
+            prop_assert_eq!(index.matching(key.as_bytes()).filter_map(told).min(), told(&together));
             for (rule, alone) in rules.iter().zip(&alone) {
                 let says = told(alone).is_some() || abort(alone).is_some();
-                let walked = together.prefixes().iter().any(|prefix| key.starts_with(prefix));
+                let walked = index.prefixes().any(|prefix| key.starts_with(prefix));
                 prop_assert!(!says || (rule.enabled && walked));
                 if let (Some(at), Some(Expiration::Days(days))) = (told(alone), rule.expiration) {
                     let over = written + u64::from(days) * day;

@@ -12,6 +12,7 @@
 
 pub mod check;
 pub mod due;
+pub mod index;
 pub(super) mod wire;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
