@@ -15,7 +15,7 @@ use crate::wire::world::{Call, Reply, World, md5_hex};
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const CONTENT: &str = "content";
 
-fn set_fsync_time(disk: &SimDisk, time: Duration) {
+pub fn set_fsync_time(disk: &SimDisk, time: Duration) {
     let write = Duration::from_millis(1);
     disk.set_latency(Latency {
         write: (write, write),

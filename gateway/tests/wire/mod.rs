@@ -40,6 +40,7 @@ mod rewind;
 mod sessions;
 mod settings;
 mod signatures;
+mod slow_watches;
 mod spellings;
 mod tagging;
 mod users;

@@ -105,10 +105,14 @@ impl World {
 
     /// Starts in a simulation, and creates the bucket `bucket`. The node waits for its disk, however slow that is.
     pub async fn on_simulated_disk(disk: &SimDisk) -> World {
+        World::with_stall_timeout(disk, Duration::from_secs(3600)).await
+    }
+
+    pub async fn with_stall_timeout(disk: &SimDisk, stall_timeout: Duration) -> World {
         disk.plant_dir("/").unwrap();
         let limits = Limits {
             segment_bytes: Some(512 << 10),
-            stall_timeout: Duration::from_secs(3600),
+            stall_timeout,
             ..Limits::default()
         };
         let options = NodeOptions {

@@ -120,7 +120,8 @@ impl Watch {
         if !watch.is_early() {
             watch.follower.enable_marks().await;
             if token == NOW && watch.follower.keeps_marks_under_load() {
-                watch.skip_to_mark().await;
+                let skipped = watch.skip_to_mark().await;
+                skipped.map_err(|error| refused(error, &bucket))?;
             }
         }
         Ok(Watch {

@@ -99,7 +99,13 @@ pub async fn range_objects(
     };
     // Get the token before reading, so that any change missing from the page comes after the token.
     let watch = match request.begin {
-        RangeStart::At(_) => token_now(&bucket).await.ok(),
+        RangeStart::At(_) => match token_now(&bucket).await {
+            // A full or damaged store cannot begin to record changes, but must stay readable.
+            Err(OpError::NoRoom(_) | OpError::Damaged { .. }) => None,
+            // A range has no outcome of its own.
+            Err(OpError::Unknown(why)) => return Err(OpError::Unavailable(why)),
+            token => Some(token?),
+        },
         RangeStart::Token(_) => None,
     };
     MemoryNeed::listing(request.max as u64).reserve().await?;

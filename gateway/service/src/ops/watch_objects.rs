@@ -37,7 +37,8 @@ use crate::tenancy::memory_pool::Reservation;
 
 /// How often an idle watch reports its position.
 const TOKEN_INTERVAL: Duration = Duration::from_secs(10);
-const SKIP_TIMEOUT: Duration = Duration::from_millis(500);
+/// Longer than the feed holds part of a transaction.
+const SKIP_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The size of a page while watchers that do not read hold all memory for larger ones.
 const SMALL_PAGE_BYTES: usize = 16 << 10;
@@ -231,21 +232,26 @@ impl ObjectWatch {
         Ok((!self.has_expired(ctx)).then_some(followed))
     }
 
-    /// Moves the beginning of a watch from now to a mark. Its token may divide a transaction.
-    /// Skips nothing if no mark comes soon.
-    pub(crate) async fn skip_to_mark(&mut self) {
-        let (start, follower) = (self.follower.token().clone(), &mut self.follower);
+    /// Moves the beginning of a watch from now to a mark, because its token may divide a transaction.
+    pub(crate) async fn skip_to_mark(&mut self) -> Result<(), OpError> {
+        let follower = &mut self.follower;
         let skip = async {
             while !follower.is_whole() {
-                follower.next().await.ok()??;
+                if follower.next().await?.is_none() {
+                    return Ok(false);
+                }
             }
-            Some(())
+            Ok(true)
         };
-        match clock::timeout(SKIP_TIMEOUT, skip).await {
-            Ok(Some(())) => self.first = Some(Vec::new()),
-            // An error recurs with the next page.
-            _ => self.follower.rewind(start),
+        let skipped = clock::timeout(SKIP_TIMEOUT, skip)
+            .await
+            .unwrap_or(Ok(false));
+        if !skipped.map_err(|error| of_feed(error, &self.asked))? {
+            let why = "the watch found no point between transactions at which to begin";
+            return Err(OpError::Unavailable(why.to_owned()));
         }
+        self.first = Some(Vec::new());
+        Ok(())
     }
 
     pub(crate) fn has_expired(&self, ctx: &OpContext) -> bool {
