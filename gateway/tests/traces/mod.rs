@@ -241,6 +241,23 @@ fn rejected_spans_count_as_lost_and_a_warning_is_only_logged() {
 }
 
 #[test]
+fn spans_count_as_lost_if_the_response_is_too_long_to_read() {
+    let collector = Collector::start();
+    let partial_success = Some(ExportTracePartialSuccess {
+        rejected_spans: 1,
+        error_message: "too old ".repeat(10_000),
+    });
+    let response = ExportTraceServiceResponse { partial_success };
+    collector.respond_with("", response.encode_to_vec());
+    let world = World::start(&collector.url(), &[]);
+    assert_eq!(world.s3("HEAD", "/demo", &[], b""), 200);
+    Poller::within_secs(30).until_blocking("the request is lost", || {
+        world.metric("minikv_trace_lost_requests_total") == 1
+    });
+    assert_eq!(world.metric("minikv_traced_requests_total"), 0);
+}
+
+#[test]
 fn collector_is_not_contacted_before_its_retry_after() {
     let collector = Collector::start();
     collector.answer(429, Duration::ZERO);

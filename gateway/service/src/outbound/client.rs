@@ -185,13 +185,13 @@ impl OutboundClient {
         OutboundClient::with(url, connector)
     }
 
-    /// Posts a body to the URL, and returns the response whatever its status. Its body is empty if
-    /// that cannot be read.
+    /// Posts a body to the URL, and returns the response whatever its status. Its body is `None` if
+    /// that is too long or incomplete.
     pub(crate) async fn post(
         &self,
         headers: &HeaderMap,
         body: &Bytes,
-    ) -> Result<Response<Bytes>, SendError> {
+    ) -> Result<Response<Option<Bytes>>, SendError> {
         let request = || {
             let request = Request::builder().method(Method::POST).uri(self.url.path());
             let mut request = request
@@ -215,7 +215,7 @@ impl OutboundClient {
             };
             let (head, body) = response.into_parts();
             let body = Limited::new(body, MAX_POST_RESPONSE).collect().await;
-            let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+            let body = body.ok().map(|body| body.to_bytes());
             Ok::<_, SendError>(Response::from_parts(head, body))
         };
         timeout(RESPONSE_TIMEOUT, sent)

@@ -238,7 +238,12 @@ impl Exporter {
             let sent = clock::timeout(self.0.telemetry.timeout, client.post(&headers, &body)).await;
             let (error, asked) = match sent.unwrap_or(Err(SendError::TimedOut)) {
                 Ok(response) => match require_success(response.status()) {
-                    Ok(()) => return Ok(PartialSuccess::read(response.body())),
+                    // It may have accepted some spans, so they are not sent again.
+                    Ok(()) => {
+                        let unread = || SendError::Store("its response cannot be read".to_owned());
+                        let body = response.body().as_deref();
+                        return body.map(PartialSuccess::read).ok_or_else(unread);
+                    }
                     Err(error) => (error, retry_after(response.headers())),
                 },
                 Err(error) => (error, None),
