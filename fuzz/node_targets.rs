@@ -52,7 +52,7 @@ pub const TARGETS: &[Target] = &[
 
 /// Splits an input at each `<cut>`. Unlike lengths, separators survive insertions. The result is never
 /// empty.
-fn parts(mut data: &[u8]) -> Vec<&[u8]> {
+pub(super) fn parts(mut data: &[u8]) -> Vec<&[u8]> {
     const CUT: &[u8] = b"<cut>";
     let mut parts = Vec::new();
     while let Some(at) = data.windows(CUT.len()).position(|bytes| bytes == CUT) {

@@ -9,10 +9,12 @@
 //! how its input is split, and no output is larger than declared.
 //!
 //! Elsewhere: the node log and messages between nodes (`node_targets`), backups and standbys
-//! (`backup_targets`).
+//! (`backup_targets`), watches, imports and other features (`feature_targets`).
 
 #[path = "backup_targets.rs"]
 mod backup_targets;
+#[path = "feature_targets.rs"]
+mod feature_targets;
 #[path = "node_targets.rs"]
 mod node_targets;
 
@@ -66,7 +68,13 @@ pub type Target = (&'static str, fn(&[u8]));
 
 /// The targets of all files.
 pub fn all() -> Vec<Target> {
-    [TARGETS, backup_targets::TARGETS, node_targets::TARGETS].concat()
+    [
+        TARGETS,
+        backup_targets::TARGETS,
+        feature_targets::TARGETS,
+        node_targets::TARGETS,
+    ]
+    .concat()
 }
 
 const TARGETS: &[Target] = &[

@@ -10,6 +10,7 @@ mod amqp_transport;
 mod kafka;
 mod kafka_socket;
 mod mqtt;
+mod mqtt_reply;
 mod mqtt_socket;
 mod nats;
 mod redis;

@@ -16,7 +16,8 @@ use minikv_service::outbound::broker::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use crate::mqtt_socket::{MqttSocket, Publication, Reply};
+use crate::mqtt_reply::Reply;
+use crate::mqtt_socket::{MqttSocket, Publication};
 use crate::{CLOSED, Connected, SocketTask};
 
 /// The lowest reason code that is a failure.

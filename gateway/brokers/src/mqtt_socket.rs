@@ -1,10 +1,9 @@
 //! One connection to an MQTT broker: negotiates version 5 or 3.1.1, and sends and reads their packets.
 //!
 //! Only the library's packets are used: its client neither accepts an open connection, nor tells a
-//! caller when its own message was acknowledged. Acknowledgements are read here, because the library
-//! fails on reason codes that Mosquitto sends.
+//! caller when its own message was acknowledged.
 //!
-//! Elsewhere: matching acknowledgements to messages (`mqtt`).
+//! Elsewhere: reading acknowledgements (`mqtt_reply`), and matching them to messages (`mqtt`).
 
 use std::time::Duration;
 
@@ -15,39 +14,21 @@ use rumqttc::mqttbytes::{self, v4 as v3};
 use rumqttc::v5::mqttbytes::{self as mqttbytes5, v5};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::mqtt_reply::{CONNACK, Disconnected, Reply, connect_reason};
 use crate::{CLIENT_NAME, CLOSED};
 
 const KEEP_ALIVE_SECONDS: u16 = 60;
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const MAX_INCOMING_BYTES: usize = 1 << 20;
 
-const CONNACK: u8 = 0x20;
-const PUBACK: u8 = 0x40;
-const PUBREC: u8 = 0x50;
 const PUBREL: u8 = 0x62;
-const PUBCOMP: u8 = 0x70;
 const PINGREQ: u8 = 0xc0;
-const DISCONNECT: u8 = 0xe0;
 const UNSUPPORTED_VERSION: u8 = 0x84;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Version {
     V3,
     V5,
-}
-
-/// In MQTT 3.1.1, every reason is 0.
-pub enum Reply {
-    /// The first of the two acknowledgements of QoS 2.
-    Received {
-        id: u16,
-        reason: u8,
-    },
-    Completed {
-        id: u16,
-        reason: u8,
-    },
-    Other,
 }
 
 /// How messages are published on a connection.
@@ -198,21 +179,9 @@ impl MqttSocket {
     /// Loses nothing if it is canceled.
     pub async fn reply(&mut self) -> Result<Reply, BrokerError> {
         let packet = self.read().await?;
-        let (id, reason) = match *body_of(&packet) {
-            [high, low] => (u16::from_be_bytes([high, low]), 0),
-            [high, low, reason, ..] => (u16::from_be_bytes([high, low]), reason),
-            // No message has this ID.
-            _ => (0, 0),
-        };
-        match packet[0] {
-            PUBREC => Ok(Reply::Received { id, reason }),
-            PUBACK | PUBCOMP => Ok(Reply::Completed { id, reason }),
-            DISCONNECT => {
-                let reason = body_of(&packet).first().unwrap_or(&0);
-                Err(format!("the broker disconnected with reason {reason:#04x}").into())
-            }
-            _ => Ok(Reply::Other),
-        }
+        Reply::parse(&packet).map_err(|Disconnected(reason)| {
+            format!("the broker disconnected with reason {reason:#04x}").into()
+        })
     }
 
     async fn send(&mut self, packet: &[u8]) -> Result<(), BrokerError> {
@@ -235,18 +204,8 @@ impl MqttSocket {
     }
 }
 
-/// What follows a packet's type and length. The last byte of the length has no high bit.
-fn body_of(packet: &[u8]) -> &[u8] {
-    let last = packet.iter().skip(1).position(|byte| *byte < 0x80);
-    last.map_or(&[], |last| &packet[last + 2..])
-}
-
-/// The code in the response to CONNECT.
 fn reason_of(packet: &[u8]) -> Result<u8, BrokerError> {
-    match (packet.first(), body_of(packet)) {
-        (Some(&CONNACK), [_, reason, ..]) => Ok(*reason),
-        _ => Err("the server is not an MQTT broker".into()),
-    }
+    connect_reason(packet).ok_or_else(|| "the server is not an MQTT broker".into())
 }
 
 /// The codes below 0x80 are those of version 3.1.1.

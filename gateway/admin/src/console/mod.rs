@@ -33,7 +33,7 @@ mod rights;
 pub mod session;
 mod sign;
 pub mod single_sign_on;
-mod zip_stream;
+pub mod zip_stream;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;

@@ -64,7 +64,7 @@ impl ZipStream {
     }
 
     /// `modified` is in seconds since 1970.
-    pub(crate) fn start_entry(&mut self, key: &str, size: u64, modified: u64) -> ZipResult<()> {
+    pub fn start_entry(&mut self, key: &str, size: u64, modified: u64) -> ZipResult<()> {
         let (year, month, day) = dates::civil_date(modified);
         let [hour, minute, second] =
             [modified / 3_600 % 24, modified / 60 % 60, modified % 60].map(|part| part as u8);
@@ -94,17 +94,27 @@ impl ZipStream {
 
     fn file_name(&mut self, key: &str) -> String {
         let mut name = safe_name(key);
-        let folder = format!("{name}/");
-        let next = self.names.range(folder.clone()..).next();
-        let is_folder = next.is_some_and(|(other, _)| other.starts_with(&folder));
-        let is_taken = name != key && self.names.insert(name.clone(), true) == Some(true);
-        if is_folder || is_taken {
+        let mut is_taken = name != key && !self.claim(&name);
+        // The new name can be in use too, if an earlier download was extracted and uploaded again.
+        while is_taken || self.is_folder(&name) {
             let base = name.rfind('/').map_or(0, |slash| slash + 1);
             let extension = name.rfind('.').filter(|dot| *dot > base);
             let suffix = format!("~{}", hex(&Sha256::digest(key)[..4]));
             name.insert_str(extension.unwrap_or(name.len()), &suffix);
+            is_taken = !self.claim(&name);
         }
         name
+    }
+
+    /// Returns false if the name was already taken.
+    fn claim(&mut self, name: &str) -> bool {
+        self.names.insert(name.to_owned(), true) != Some(true)
+    }
+
+    fn is_folder(&self, name: &str) -> bool {
+        let folder = format!("{name}/");
+        let next = self.names.range(folder.clone()..).next();
+        next.is_some_and(|(other, _)| other.starts_with(&folder))
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -161,6 +171,9 @@ mod tests {
             ("empty", "empty~2e1cfa82"),
             ("v1.0/a", "v1.0/a~accbbaa9"),
             ("v1.0/a/b", "v1.0/a/b"),
+            ("b", "b~3e23e816~3e23e816"),
+            ("b/c", "b/c"),
+            ("b~3e23e816", "b~3e23e816"),
         ];
         let folders = ["empty/", "x\\/", "x_/"];
         let keys = names.iter().map(|(key, _)| *key).chain(folders);

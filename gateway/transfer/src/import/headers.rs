@@ -37,7 +37,7 @@ pub fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
 }
 
 /// Headers of the PUT, or of the start of an upload. `modified_ms` is the object's date at the source.
-pub(crate) fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
+pub fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
     let mut out = HeaderMap::new();
     ContentHeaders::of_request(source).write_to(&mut out);
     // Some stores keep `aws-chunked`, although it applied only to the upload.

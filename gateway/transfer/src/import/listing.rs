@@ -181,7 +181,7 @@ fn prefix_to_request<'a>(prefix: &'a str, from: Option<&PageMarker>) -> &'a str 
 }
 
 impl VersionPage {
-    fn read(answer: &Element) -> VersionPage {
+    pub fn read(answer: &Element) -> VersionPage {
         // Names are encoded only if the store says so.
         let is_encoded = answer.text_of("EncodingType") == "url";
         let name = |text: &str| match is_encoded {

@@ -37,6 +37,7 @@ mod minio;
 mod moving;
 mod notifications;
 mod omissions;
+pub mod parsers;
 mod parts;
 mod passes;
 mod plan;
