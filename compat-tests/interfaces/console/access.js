@@ -174,12 +174,13 @@ await test('"Configure a client" fills in the new secret, which is gone after le
   await sees("secret_access_key = SECRET-KEY");
 });
 
+async function shows(pattern) {
+  const text = await topDialog.getByRole("alert").innerText();
+  assert.match(text, pattern);
+  assert.doesNotMatch(text, /--\w|minikv \w|mc event/);
+}
+
 await test("errors name the console's controls, and no commands", async () => {
-  const shows = async (pattern) => {
-    const text = await topDialog.getByRole("alert").innerText();
-    assert.match(text, pattern);
-    assert.doesNotMatch(text, /--\w|minikv \w|mc event/);
-  };
   await visit("tenants");
   await press("Delete acme");
   await press("Delete");
@@ -293,6 +294,39 @@ await test("changing another user needs no confirmation", async () => {
   await visit("users?user=boss&tenant=acme");
   await press(page.getByRole("switch", { name: "Allow sign-in" }));
   await eventually(async () => assert(!(await stored("users", "boss")).enabled));
+});
+
+await test("errors about snapshots, targets and sites name controls too", async () => {
+  await become(await createUser("lead", "acme", "tenant-admin"));
+  await admin("PUT", "/admin/v1/sites/away", { endpoint: "http://127.0.0.1:1", access_key: "unused", secret_key: "unused-secret" });
+  await visit("buckets");
+  await press("Create bucket");
+  await submit("Create", { "Bucket name": "advice" });
+  await visit("buckets/advice/?show=settings&tab=snapshots");
+  await press("Enable versioning");
+  await press("Create snapshot");
+  await submit("Create", { Name: "gone" });
+  await visit("buckets/advice/?show=settings");
+  await press(page.getByRole("switch", { name: "Enable versioning" }));
+  await sees("Versioning cannot be suspended, because the bucket has snapshot gone. First remove the snapshots");
+  await visit("buckets/advice/?show=settings&tab=snapshots");
+  await press("Delete gone");
+  await admin("DELETE", "/admin/v1/buckets/acme:advice/snapshots/gone");
+  await press("Delete", dialog);
+  await shows(/no snapshot "gone"\. It may have been deleted/);
+  for (const [tab, fields, pattern] of [
+    ["events", { Target: "typo" }, /no target typo\. .* Event targets page/],
+    ["events", { Target: "hooks" }, /restricted to other tenants\. .* Event targets page/],
+    ["replication", { Site: "typo", "Destination bucket": "copy" }, /no site typo\. .* Replication page/],
+    ["replication", { Site: "away", "Destination bucket": "copy" }, /restricted to other tenants\. .* Replication page/],
+  ]) {
+    await visit("buckets");
+    await visit(`buckets/advice/?show=settings&tab=${tab}`);
+    await press("Create rule");
+    await fill(fields);
+    await press("Save");
+    await shows(pattern);
+  }
 });
 
 await finish();

@@ -5,7 +5,7 @@
 
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::dates;
 use minikv_service::ops::OpError;
@@ -107,9 +107,7 @@ pub(super) fn failed(error: impl Into<SnapshotOpError>) -> Response {
             refusal(StatusCode::BAD_REQUEST, "InvalidArgument", &message)
         }
         SnapshotOpError::Op(error) => quotas::refused(&error),
-        error @ SnapshotOpError::NotFound { .. } => {
-            refusal(StatusCode::NOT_FOUND, "NoSuchSnapshot", &error.to_string())
-        }
+        SnapshotOpError::NotFound(error) => error.into_response(),
     }
 }
 

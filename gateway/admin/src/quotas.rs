@@ -11,7 +11,7 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use minikv_cluster::kv::{DirectoryPage, ListWindow};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
@@ -304,6 +304,9 @@ pub(super) fn unknown(kind: Kind) -> Response {
 
 /// Converts an error from an operation that is shared with S3.
 pub(super) fn refused(error: &OpError) -> Response {
+    if let OpError::Advised(error) = error {
+        return error.into_response();
+    }
     let (status, code) = status_and_code(error);
     refusal(status, code, &error.to_string())
 }

@@ -42,10 +42,7 @@ pub async fn find(
 ) -> Result<ListedSnapshot, Failure> {
     let mut all = read(client, bucket, prefix).await?.snapshots.into_iter();
     all.find(|snapshot| snapshot.name == name).ok_or_else(|| {
-        let error = SnapshotOpError::NotFound {
-            bucket: bucket.to_owned(),
-            name: name.to_owned(),
-        };
+        let error = SnapshotOpError::not_found(bucket, name);
         Failure {
             code: Some("NoSuchSnapshot".to_owned()),
             ..Failure::new(Exit::NotFound, error.to_string())

@@ -1,6 +1,6 @@
 // Words the server's errors for the console. The server's own advice names commands and flags; this file names controls.
 
-/** By `ErrorKind` in gateway/service/src/tenancy/identity/change.rs. @type {Record<string, string>} */
+/** By `ErrorKind` in gateway/service/src/advice.rs. @type {Record<string, string>} */
 const ADVICE = {
   Missing: "It may have been deleted.",
   NameTaken: "Choose another name.",
@@ -10,6 +10,14 @@ const ADVICE = {
   PolicyAttached: "Detach it first, with Edit permissions on the Users or Groups page.",
   GrantEdited: "Delete it on the Policies page, and grant the bucket again.",
   TargetInUse: "Delete those rules first, on the Events tab of each bucket's settings.",
+  TargetMissing: "Check the name. Root can add a target on the Event targets page.",
+  TargetRestricted: "Root can allow yours on the Event targets page.",
+  SiteMissing: "Check the name. Root can add a site on the Replication page.",
+  SiteRestricted: "Root can allow yours on the Replication page.",
+  SiteFailed: "Check that the site has this bucket, with versioning. Root can test the site on the Replication page.",
+  SnapshotMissing: "It may have been deleted.",
+  NeedsVersioning: "Enable it in the bucket's settings.",
+  HasSnapshots: "First remove the snapshots and their schedule, on the Snapshots tab of the bucket's settings.",
   SiteInUse: "Delete its rules first, on the Replication tab of the bucket's settings.",
 };
 

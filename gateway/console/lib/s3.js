@@ -1,5 +1,6 @@
 // Requests to the S3 port. The HTTP port presigns each one and the browser sends it directly, so objects never pass through the console's origin.
 
+import { advised } from "./advice.js";
 import { Refused, ask, path } from "./api.js";
 
 /**
@@ -88,7 +89,7 @@ export async function s3(wanted) {
       const xml = as === "document" ? request.responseXML : null;
       const said = (/** @type {string} */ name) => xml?.querySelector(name)?.textContent || undefined;
       const message = said("Message") ?? STATUS_MESSAGES[request.status] ?? `${address} returned HTTP ${request.status}.`;
-      reject(new Refused(said("Code") ?? `Status${request.status}`, message, request.status));
+      reject(new Refused(said("Code") ?? `Status${request.status}`, advised({ message, kind: said("Kind"), cause: said("Cause") }), request.status));
     };
     request.onloadend = () => signal?.removeEventListener("abort", stop);
     request.send(body ?? null);

@@ -8,9 +8,10 @@ use http::header::CONTENT_TYPE;
 use minikv_cluster::kv::{KvError, Refusal};
 use serde_json::{Value, json};
 
+use crate::advice::{Advised, ErrorKind};
 use crate::outbound::TestError;
 use crate::outbound::site::SiteError;
-use crate::tenancy::identity::change::{ChangeError, ErrorKind};
+use crate::tenancy::identity::change::ChangeError;
 
 /// An error response in the standard format of the HTTP port.
 pub fn refusal(status: StatusCode, code: &str, message: &str) -> Response {
@@ -37,26 +38,38 @@ const EXISTS: (StatusCode, &str) = (StatusCode::CONFLICT, "Exists");
 const IN_USE: (StatusCode, &str) = (StatusCode::CONFLICT, "InUse");
 const DENIED: (StatusCode, &str) = (StatusCode::FORBIDDEN, "AccessDenied");
 
+impl IntoResponse for &Advised {
+    fn into_response(self) -> Response {
+        let (message, Advised { kind, cause, .. }) = (self.to_string(), self);
+        let (status, code) = match kind {
+            ErrorKind::Missing => NOT_FOUND,
+            ErrorKind::NameTaken | ErrorKind::GrantEdited => EXISTS,
+            ErrorKind::OtherTenant => DENIED,
+            ErrorKind::TenantNotEmpty
+            | ErrorKind::TenantNotSuspended
+            | ErrorKind::GroupNotEmpty
+            | ErrorKind::PolicyAttached
+            | ErrorKind::TargetInUse
+            | ErrorKind::SiteInUse => IN_USE,
+            ErrorKind::SnapshotMissing => (StatusCode::NOT_FOUND, "NoSuchSnapshot"),
+            ErrorKind::TargetMissing
+            | ErrorKind::TargetRestricted
+            | ErrorKind::SiteMissing
+            | ErrorKind::SiteRestricted
+            | ErrorKind::SiteFailed
+            | ErrorKind::NeedsVersioning
+            | ErrorKind::HasSnapshots => (StatusCode::CONFLICT, "NotPossible"),
+        };
+        let error = json!({ "code": code, "message": message, "kind": kind, "cause": cause });
+        error_response(status, error)
+    }
+}
+
 impl IntoResponse for ChangeError {
     fn into_response(self) -> Response {
         let message = self.to_string();
         let (status, code) = match &self {
-            ChangeError::Advised { kind, cause, .. } => {
-                let (status, code) = match kind {
-                    ErrorKind::Missing => NOT_FOUND,
-                    ErrorKind::NameTaken | ErrorKind::GrantEdited => EXISTS,
-                    ErrorKind::OtherTenant => DENIED,
-                    ErrorKind::TenantNotEmpty
-                    | ErrorKind::TenantNotSuspended
-                    | ErrorKind::GroupNotEmpty
-                    | ErrorKind::PolicyAttached
-                    | ErrorKind::TargetInUse
-                    | ErrorKind::SiteInUse => IN_USE,
-                };
-                let error =
-                    json!({ "code": code, "message": message, "kind": kind, "cause": cause });
-                return error_response(status, error);
-            }
+            ChangeError::Advised(error) => return error.into_response(),
             ChangeError::NotFound(_) => NOT_FOUND,
             ChangeError::Exists(_) => EXISTS,
             ChangeError::InUse(_) => IN_USE,

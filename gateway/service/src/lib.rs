@@ -3,6 +3,7 @@
 //! Operations do not know which protocol a request arrived on.
 
 pub mod admin_error;
+pub mod advice;
 pub mod federation;
 pub mod kv;
 pub mod ops;

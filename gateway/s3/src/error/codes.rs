@@ -21,6 +21,7 @@ use minikv_model::object::metadata::{self, MetadataError};
 use minikv_model::object::name::{MAX_KEY_BYTES, NameError};
 use minikv_model::object::put_plan::MAX_BODY;
 use minikv_model::object::tags::TagError;
+use minikv_service::advice::{Advised, ErrorKind};
 use minikv_service::ops::{Marker, Missing, OpError};
 use minikv_service::store::payload::PayloadError;
 use minikv_service::tenancy::rates::RateLimited;
@@ -361,6 +362,14 @@ impl From<OpError> for WireError {
                 WireError::bad("InvalidArgument", message).detail("ArgumentName", name)
             }
             OpError::Request(_) | OpError::Repeated => WireError::invalid(message),
+            OpError::Advised(Advised { kind, cause, .. }) => match kind {
+                ErrorKind::TargetMissing | ErrorKind::TargetRestricted => {
+                    WireError::bad("InvalidArgument", message).detail("ArgumentName", "Queue")
+                }
+                _ => WireError::invalid(message),
+            }
+            .detail("Kind", format!("{kind:?}"))
+            .detail("Cause", cause),
             OpError::Token => WireError::bad("InvalidArgument", message)
                 .detail("ArgumentName", "continuation-token"),
             OpError::TokenTooOld => WireError::bad("InvalidArgument", message),

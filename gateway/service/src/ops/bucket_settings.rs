@@ -35,7 +35,7 @@ pub async fn put_bucket_versioning(
     }
     match change(&bucket, |facts| facts.versioning = versioning).await {
         Err(OpError::Locked) => Err(match bucket_snapshots::obstacle(&bucket).await? {
-            Some(why) => OpError::Request(format!("Versioning cannot be suspended, because {why}")),
+            Some(why) => why.after("Versioning cannot be suspended, because ").into(),
             None => OpError::Unavailable("the bucket's snapshots are changing".to_owned()),
         }),
         changed => changed,

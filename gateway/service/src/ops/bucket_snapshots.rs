@@ -18,6 +18,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::snapshot_schedule::DeclaredSchedule;
+use crate::advice::{Advised, ErrorKind};
 use crate::ops::authorize::{self, AuthorizedBucket};
 use crate::ops::{OpContext, OpError, VersionName, VersionRef};
 use crate::tenancy::bucket::BucketRef;
@@ -26,27 +27,28 @@ use crate::tenancy::bucket::BucketRef;
 pub enum SnapshotOpError {
     #[error(transparent)]
     Op(#[from] OpError),
-    #[error(
-        "bucket {bucket} has no snapshot {name:?}; `minikv bucket snapshot ls {bucket}` lists its snapshots"
-    )]
-    NotFound { bucket: String, name: String },
+    #[error(transparent)]
+    NotFound(Advised),
 }
 
 impl SnapshotOpError {
+    pub fn not_found(bucket: &str, name: &str) -> SnapshotOpError {
+        SnapshotOpError::NotFound(ErrorKind::SnapshotMissing.advised(
+            format!("bucket {bucket} has no snapshot {name:?}"),
+            format!("`minikv bucket snapshot ls {bucket}` lists its snapshots"),
+        ))
+    }
+
     pub(super) fn new(error: SnapshotError, bucket: &str, name: &str) -> SnapshotOpError {
         SnapshotOpError::Op(match error {
-            SnapshotError::NotFound => {
-                return SnapshotOpError::NotFound {
-                    bucket: bucket.to_owned(),
-                    name: name.to_owned(),
-                };
-            }
+            SnapshotError::NotFound => return SnapshotOpError::not_found(bucket, name),
             SnapshotError::Kv(error) => OpError::kv(error, bucket, ""),
             SnapshotError::InvalidName | SnapshotError::InvalidSchedule => {
                 OpError::argument("snapshot", error.to_string())
             }
-            SnapshotError::NeedsVersioning => OpError::Request(format!(
-                "snapshots require versioning; run `minikv bucket versioning {bucket} enable`"
+            SnapshotError::NeedsVersioning => OpError::Advised(ErrorKind::NeedsVersioning.advised(
+                "snapshots require versioning",
+                format!("run `minikv bucket versioning {bucket} enable`"),
             )),
             SnapshotError::NameTaken => {
                 OpError::Request(format!("bucket {bucket} already has a snapshot {name:?}"))
@@ -185,24 +187,28 @@ async fn read(bucket: &AuthorizedBucket<'_>) -> Result<BucketSnapshots, OpError>
 }
 
 /// What must be removed before a bucket is deleted or its versioning is suspended, and how.
-pub fn describe_obstacle(bucket: &str, stored: &BucketSnapshots) -> Option<String> {
+pub fn describe_obstacle(bucket: &str, stored: &BucketSnapshots) -> Option<Advised> {
     let unschedule = stored
         .schedule
         .map(|_| format!("run `minikv bucket snapshot schedule {bucket} --off`"));
     let Some(BucketSnapshot { name, .. }) = stored.snapshots.first() else {
-        return unschedule.map(|fix| format!("the bucket has a snapshot schedule; first {fix}"));
+        return unschedule.map(|fix| {
+            ErrorKind::HasSnapshots
+                .advised("the bucket has a snapshot schedule", format!("first {fix}"))
+        });
     };
     let others = match stored.snapshots.len() - 1 {
         0 => String::new(),
         count => format!(" and {count} more"),
     };
-    Some(format!(
-        "the bucket has snapshot {name}{others}; first {}delete each snapshot with `minikv bucket snapshot delete {bucket} NAME`",
-        unschedule.map(|fix| fix + ", and ").unwrap_or_default()
+    let unschedule = unschedule.map(|fix| fix + ", and ").unwrap_or_default();
+    Some(ErrorKind::HasSnapshots.advised(
+        format!("the bucket has snapshot {name}{others}"),
+        format!("first {unschedule}delete each snapshot with `minikv bucket snapshot delete {bucket} NAME`"),
     ))
 }
 
-pub(super) async fn obstacle(bucket: &AuthorizedBucket<'_>) -> Result<Option<String>, OpError> {
+pub(super) async fn obstacle(bucket: &AuthorizedBucket<'_>) -> Result<Option<Advised>, OpError> {
     Ok(describe_obstacle(&bucket.name, &read(bucket).await?))
 }
 
@@ -211,7 +217,7 @@ pub fn obstacle_to_deletion<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
     bucket: &'a BucketRef,
-) -> BoxFuture<'a, Result<Option<String>, OpError>> {
+) -> BoxFuture<'a, Result<Option<Advised>, OpError>> {
     Box::pin(async move {
         obstacle(&authorize::open(ctx, caller, Action::DeleteBucket, bucket, None).await?).await
     })

@@ -21,6 +21,7 @@ use minikv_model::object::put_plan::BodyTooLarge;
 use minikv_model::object::record::ContentHeaders;
 use minikv_model::object::tags::TagError;
 
+use crate::advice::Advised;
 use crate::store::payload::PayloadError;
 use crate::store::{IntakeError, KvError, Refusal};
 use crate::tenancy::identity::NotConfirmed;
@@ -119,6 +120,8 @@ pub enum OpError {
     Argument { name: &'static str, message: String },
     #[error("{0}")]
     Request(String),
+    #[error(transparent)]
+    Advised(#[from] Advised),
     #[error(transparent)]
     Policy(#[from] PolicyError),
     #[error(

@@ -53,9 +53,7 @@ pub fn force_delete_bucket<'a>(
         };
         while began.elapsed() < STEP_TIME {
             if let Some(why) = obstacle_to_deletion(ctx, caller, bucket).await? {
-                return Err(OpError::Request(format!(
-                    "The bucket was not deleted, because {why}"
-                )));
+                return Err(why.after("The bucket was not deleted, because ").into());
             }
             if let Some(position) = check.take() {
                 check = check_deletable(ctx, caller, bucket, position, false).await?;

@@ -10,6 +10,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::notification::{NotificationRule, check, replacing};
 
+use crate::advice::ErrorKind;
 use crate::ops::bucket_settings::{change_settings, settings_of};
 use crate::ops::{OpContext, OpError, authorize};
 use crate::outbound::definition::Definition;
@@ -51,26 +52,21 @@ pub async fn put_bucket_notification(
             minio_arns.insert(rule.arn.clone());
         }
         let allowed = definition.map(|known| known.tenants.allows(bucket.tenant));
-        if allowed == Some(false) {
-            return Err(OpError::argument(
-                "Queue",
-                format!(
-                    "Unable to validate the following destination configurations: {}: the target {target} is restricted to other tenants. \
-                     The server's operator can allow yours: minikv target add {target} --url URL --tenant TENANT",
-                    rule.arn
-                ),
-            ));
-        }
-        if allowed.is_none() {
-            return Err(OpError::argument(
-                "Queue",
-                format!(
-                    "Unable to validate the following destination configurations: {}: there is no target {target}. An administrator \
-                     can add it: minikv target add {target} --url URL",
-                    rule.arn
-                ),
-            ));
-        }
+        let error = match allowed {
+            Some(true) => continue,
+            Some(false) => ErrorKind::TargetRestricted.advised(
+                format!("the target {target} is restricted to other tenants"),
+                format!("the server's operator can allow yours: minikv target add {target} --url URL --tenant TENANT"),
+            ),
+            None => ErrorKind::TargetMissing.advised(
+                format!("there is no target {target}"),
+                format!("an administrator can add it: minikv target add {target} --url URL"),
+            ),
+        };
+        let arn = &rule.arn;
+        let context =
+            format!("Unable to validate the following destination configurations: {arn}: ");
+        return Err(error.after(&context).into());
     }
     check(&rules, &|rule| minio_arns.contains(&rule.arn))?;
     if !rules.is_empty() {

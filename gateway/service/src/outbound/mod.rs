@@ -69,8 +69,9 @@ use sender::Sender;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use crate::advice::ErrorKind;
 use crate::tenancy::identity::SharedRing;
-use crate::tenancy::identity::change::{ChangeError, ErrorKind};
+use crate::tenancy::identity::change::ChangeError;
 
 const TABLE: SharedTable = SharedTable::Targets;
 /// Attempts to update a target that is being changed concurrently.

@@ -30,7 +30,8 @@ use super::store::{RemoteStore, StoreCredentials, StoreError, StoreRequest};
 use super::tenants::AllowedTenants;
 use super::trust::Trusted;
 use super::{MAX_TRIES, Outbound, sources, too_fast};
-use crate::tenancy::identity::change::{ChangeError, ErrorKind};
+use crate::advice::ErrorKind;
+use crate::tenancy::identity::change::ChangeError;
 use crate::tenancy::identity::sealed::Sealed;
 
 const TABLE: SharedTable = SharedTable::Sites;
@@ -208,9 +209,12 @@ fn not_found(name: &str) -> ChangeError {
 }
 
 fn restricted(name: &str) -> ChangeError {
-    ChangeError::Denied(format!(
-        "the site {name} is restricted to other tenants; the server's operator can allow this one: minikv site add {name} ... --tenant TENANT"
-    ))
+    ErrorKind::SiteRestricted.error(
+        format!("the site {name} is restricted to other tenants"),
+        format!(
+            "the server's operator can allow this one: minikv site add {name} ... --tenant TENANT"
+        ),
+    )
 }
 
 fn taken(to: &Destination) -> ChangeError {
@@ -252,7 +256,7 @@ impl Outbound {
         Ok((self.store_of(name, &site)?, site))
     }
 
-    /// Fails with `ChangeError::Denied` if the site exists and is restricted to other tenants.
+    /// Fails if the site exists and is restricted to other tenants.
     pub(crate) async fn check_site_tenant(
         &self,
         name: &str,

@@ -17,7 +17,8 @@ use super::dropped::{self, DroppedEvents};
 use super::rules::{self, SubscribedBuckets};
 use super::tenants::AllowedTenants;
 use super::{MAX_TRIES, Outbound, TABLE, TargetLine, client, progress, too_fast};
-use crate::tenancy::identity::change::{ChangeError, ErrorKind};
+use crate::advice::ErrorKind;
+use crate::tenancy::identity::change::ChangeError;
 
 /// A target, as `minikv target ls` shows it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

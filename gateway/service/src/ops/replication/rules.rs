@@ -14,6 +14,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::replication::{Destination, Replication, check};
 
+use crate::advice::ErrorKind;
 use crate::ops::bucket_settings::{change_settings, settings_of};
 use crate::ops::{OpContext, OpError, authorize};
 use crate::outbound::store::{RemoteStore, StoreError, StoreRequest};
@@ -156,9 +157,11 @@ pub(super) fn site_error(
     Destination { site, bucket }: &Destination,
 ) -> OpError {
     match error {
-        error if error.is_not_found() => OpError::Request(format!(
-            "There is no site {site}. An administrator can add it: minikv site add {site} --endpoint URL --access-key KEY --secret-key-file FILE"
+        error if error.is_not_found() => OpError::Advised(ErrorKind::SiteMissing.advised(
+            format!("There is no site {site}"),
+            format!("an administrator can add it: minikv site add {site} --endpoint URL --access-key KEY --secret-key-file FILE"),
         )),
+        ChangeError::Advised(error) => error.into(),
         ChangeError::Kv(error) => OpError::kv(error, bucket, ""),
         error => OpError::Request(error.to_string()),
     }
@@ -176,14 +179,18 @@ pub(super) async fn ask_destination(
     let found = ctx.outbound().site_for(site, source.tenant).await;
     let store = found.map_err(|error| site_error(error, to))?.0.brief();
     let versioning = StoreRequest::bucket(Method::GET, bucket).query("versioning", "");
-    let versioning = store.call(versioning).await.map_err(|error| match error.code() {
-        "NoSuchBucket" => OpError::Request(format!(
-            "Destination bucket must exist: the site {site} has no bucket {bucket}"
-        )),
-        _ => OpError::Request(format!(
-            "The request for bucket {bucket} at site {site} failed: {error}. Run minikv site test {site} for details"
-        )),
-    })?;
+    let versioning = store
+        .call(versioning)
+        .await
+        .map_err(|error| match error.code() {
+            "NoSuchBucket" => OpError::Request(format!(
+                "Destination bucket must exist: the site {site} has no bucket {bucket}"
+            )),
+            _ => OpError::Advised(ErrorKind::SiteFailed.advised(
+                format!("The request for bucket {bucket} at site {site} failed: {error}"),
+                format!("run minikv site test {site} for details"),
+            )),
+        })?;
     if versioning.xml().text_of("Status") != "Enabled" {
         return Err(OpError::Request(format!(
             "Destination bucket must have versioning enabled: it is not enabled on bucket {bucket} at site {site}"

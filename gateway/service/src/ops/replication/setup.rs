@@ -19,6 +19,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::{ask_destination, claim, site_error};
+use crate::advice::ErrorKind;
 use crate::ops::authorize::{self, AuthorizedBucket};
 use crate::ops::bucket_settings::{change_settings, settings_of};
 use crate::ops::{OpContext, OpError, put_bucket_versioning};
@@ -186,8 +187,9 @@ async fn prepare_destination(
     let Destination { site, bucket } = to;
     let unusable = |error| site_error(error, to);
     let failed = |what: &str, error: StoreError| {
-        OpError::Request(format!(
-            "cannot {what} bucket {bucket} at site {site}: {error}; run minikv site test {site}, or create a versioned bucket there"
+        OpError::Advised(ErrorKind::SiteFailed.advised(
+            format!("cannot {what} bucket {bucket} at site {site}: {error}"),
+            format!("run minikv site test {site}, or create a versioned bucket there"),
         ))
     };
     let found = ctx.outbound().site_for(site, source.tenant).await;

@@ -16,13 +16,13 @@ use minikv_config::users::is_word;
 use minikv_model::auth::external_name::{self, MAX_NAME_BYTES};
 use minikv_model::auth::policy::{Dialect, Policy};
 use minikv_model::auth::principal::DEFAULT_TENANT;
-use serde::Serialize;
 
 use super::list::Listed;
 use super::permissions::StoredUser;
 use super::rights::Rights;
 use super::rows::{self, ALL_TENANTS};
 use super::{Identities, PolicyText, policy_text};
+use crate::advice::{Advised, ErrorKind};
 use crate::tenancy::tenant::{SHARED, is_system};
 
 /// Why nothing was changed. The message says what to do.
@@ -39,13 +39,8 @@ pub enum ChangeError {
     Invalid(String),
     #[error("{0}")]
     Denied(String),
-    /// The advice names commands or flags. The console shows its own advice for the kind instead.
-    #[error("{cause}; {advice}")]
-    Advised {
-        kind: ErrorKind,
-        cause: String,
-        advice: String,
-    },
+    #[error(transparent)]
+    Advised(#[from] Advised),
     #[error(transparent)]
     Kv(#[from] KvError),
 }
@@ -55,36 +50,17 @@ impl ChangeError {
         matches!(
             self,
             ChangeError::NotFound(_)
-                | ChangeError::Advised {
+                | ChangeError::Advised(Advised {
                     kind: ErrorKind::Missing,
                     ..
-                }
+                })
         )
     }
 }
 
-/// `gateway/console/lib/advice.js` branches on these names.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-pub enum ErrorKind {
-    Missing,
-    NameTaken,
-    OtherTenant,
-    TenantNotEmpty,
-    TenantNotSuspended,
-    GroupNotEmpty,
-    PolicyAttached,
-    GrantEdited,
-    TargetInUse,
-    SiteInUse,
-}
-
 impl ErrorKind {
     pub(crate) fn error(self, cause: impl Into<String>, advice: impl Into<String>) -> ChangeError {
-        ChangeError::Advised {
-            kind: self,
-            cause: cause.into(),
-            advice: advice.into(),
-        }
+        self.advised(cause, advice).into()
     }
 }
 

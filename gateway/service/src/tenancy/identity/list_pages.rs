@@ -17,7 +17,7 @@ use minikv_model::auth::principal::{DEFAULT_TENANT, account_number};
 use minikv_model::object::dates;
 use serde::de::DeserializeOwned;
 
-use super::change::{ChangeError, Delegation, ErrorKind, parse};
+use super::change::{ChangeError, Delegation, parse};
 use super::groups::GroupLine;
 use super::indexes::{self, EXTERNAL_USERS, GROUPS, KEYS, KeyOwner, SESSIONS, USERS};
 use super::list::{
@@ -29,6 +29,7 @@ use super::permissions::StoredUser;
 use super::rows::{self, ALL_TENANTS, Group, Key, PolicyRow, ROOT_USER, User};
 use super::sign_in::SessionLine;
 use super::{Identities, suspensions};
+use crate::advice::ErrorKind;
 use crate::tenancy::paging::{self, TableReader};
 use crate::tenancy::tenant::is_system;
 

@@ -27,7 +27,7 @@ macro_rules! settled {
 /// Returns a rejection from a plan.
 macro_rules! refuse {
     ($kind:ident: $cause:literal, $advice:literal) => {
-        return Ok(Err($crate::tenancy::identity::change::ErrorKind::$kind.error(format!($cause), format!($advice))))
+        return Ok(Err($crate::advice::ErrorKind::$kind.error(format!($cause), format!($advice))))
     };
     ($kind:ident, $($words:tt)*) => {
         return Ok(Err($crate::tenancy::identity::change::ChangeError::$kind(format!($($words)*))))

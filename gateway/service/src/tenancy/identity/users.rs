@@ -14,8 +14,8 @@ use minikv_model::auth::principal::DEFAULT_TENANT;
 use super::access_keys::protect_login;
 use super::bucket_grants::{delete_if_unused, is_generated};
 use super::change::{
-    ChangeError, ErrorKind, Planned, StatusChange, UserRef, check_new_name, check_tenant_name,
-    managed_user, may_pass_on, only_own_tenant, tenant, without_duplicates,
+    ChangeError, Planned, StatusChange, UserRef, check_new_name, check_tenant_name, managed_user,
+    may_pass_on, only_own_tenant, tenant, without_duplicates,
 };
 use super::departure::Departing;
 use super::indexes::{KEYS, KeyOwner};
@@ -23,6 +23,7 @@ use super::list::Listed;
 use super::list_pages::key_rows;
 use super::rights::Rights;
 use super::{Identities, rows};
+use crate::advice::ErrorKind;
 use crate::tenancy::metering;
 use crate::tenancy::paging::TableReader;
 use crate::tenancy::tenant::TenantSettings;
