@@ -551,6 +551,9 @@ pub struct FetchFrame {
     pub offset: u32,
     #[prost(uint32, tag = "3")]
     pub len: u32,
+    /// With `len`: the length that the whole frame must have.
+    #[prost(uint32, tag = "4")]
+    pub frame_len: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchPayload {

@@ -8,7 +8,6 @@
 //! * a replica that has recently failed to respond is tried last. A dead replica costs a reader one
 //!   timeout, not one per frame or group.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -54,13 +53,13 @@ pub enum NotFetched {
 }
 
 /// Tries the replicas one after another. `first` selects where to start, which spreads requests
-/// over all replicas. The data must have one of the lengths `lens`, if they are known.
-fn from_any(
-    group: &Group,
+/// over all replicas. The data must have one of the lengths `lens`, unless that is empty.
+fn from_any<'a>(
+    group: &'a Group,
     first: u64,
     what: peer_request::What,
-    lens: Option<[usize; 2]>,
-) -> BoxFuture<'_, Result<Bytes, NotFetched>> {
+    lens: &'a [usize],
+) -> BoxFuture<'a, Result<Bytes, NotFetched>> {
     Box::pin(async move {
         let peers = group.peers.as_ref();
         let peers = peers.ok_or(NotFetched::NobodyHasThem)?;
@@ -85,7 +84,7 @@ fn from_any(
             };
             match fetched.bytes {
                 Some(bytes)
-                    if lens.is_none_or(|lens| lens.contains(&bytes.len()))
+                    if (lens.is_empty() || lens.contains(&bytes.len()))
                         && crc64(&bytes) == fetched.crc64 =>
                 {
                     return Ok(bytes);
@@ -108,13 +107,7 @@ pub async fn frame(
     len: usize,
 ) -> Result<Bytes, NotFetched> {
     let first = chunk.stage.index + u64::from(chunk.ordinal);
-    from_any(
-        group,
-        first,
-        frame_request(chunk, frame, 0..0),
-        Some([len; 2]),
-    )
-    .await
+    from_any(group, first, frame_request(chunk, frame, None), &[len]).await
 }
 
 /// Fetches the wanted bytes of a frame from another replica.
@@ -123,16 +116,11 @@ pub(super) async fn frame_part(
     chunk: &ChunkId,
     part: &FramePart,
 ) -> Result<Bytes, NotFetched> {
-    let wanted = if part.is_whole() {
-        0..0
-    } else {
-        part.wanted.clone()
-    };
-    let what = frame_request(chunk, part.at.frame, wanted);
+    let what = frame_request(chunk, part.at.frame, (!part.is_whole()).then_some(part));
     let first = chunk.stage.index + u64::from(chunk.ordinal);
     // Release 0.6 responds with the whole frame.
     let lens = [part.wanted.len(), part.frame_len as usize];
-    let bytes = from_any(group, first, what, Some(lens)).await?;
+    let bytes = from_any(group, first, what, &lens).await?;
     Ok(if bytes.len() == part.wanted.len() {
         bytes
     } else {
@@ -140,12 +128,12 @@ pub(super) async fn frame_part(
     })
 }
 
-/// `0..0` requests the whole frame.
-fn frame_request(chunk: &ChunkId, frame: u32, wanted: Range<u32>) -> peer_request::What {
+fn frame_request(chunk: &ChunkId, frame: u32, part: Option<&FramePart>) -> peer_request::What {
     peer_request::What::FetchFrame(peer::FetchFrame {
         name: Some(name_of(chunk, frame)),
-        offset: wanted.start,
-        len: wanted.end - wanted.start,
+        offset: part.map_or(0, |part| part.wanted.start),
+        len: part.map_or(0, |part| part.wanted.end - part.wanted.start),
+        frame_len: part.map_or(0, |part| part.frame_len),
     })
 }
 
@@ -169,7 +157,7 @@ pub async fn inline(
         piece: Some(piece),
         whole: false,
     });
-    let bytes = from_any(group, payload.index, what, Some([len as usize; 2])).await?;
+    let bytes = from_any(group, payload.index, what, &[len as usize]).await?;
     match crc64(&bytes) == checksum {
         true => Ok(bytes),
         false => Err(NotFetched::NobodyHasThem),
@@ -193,7 +181,7 @@ pub async fn payload(
         piece: Some(piece),
         whole: true,
     });
-    from_any(group, payload.index, what, len.map(|len| [len; 2])).await
+    from_any(group, payload.index, what, len.as_slice()).await
 }
 
 /// Fetches a frame or a whole payload of any length from another replica.
@@ -201,8 +189,8 @@ pub async fn item(group: &Group, item: LogItem) -> Result<Bytes, NotFetched> {
     match item {
         LogItem::Payload(id) => payload(group, id, None).await,
         LogItem::Frame { chunk, frame } => {
-            let what = frame_request(&chunk, frame, 0..0);
-            from_any(group, chunk.stage.index, what, None).await
+            let what = frame_request(&chunk, frame, None);
+            from_any(group, chunk.stage.index, what, &[]).await
         }
     }
 }
@@ -224,12 +212,14 @@ pub async fn frame_for_peer(
         return answer(group, item, store.read_item(item).await);
     }
     let wanted = asked.offset..asked.offset.saturating_add(asked.len);
-    if let Some(bytes) = store.read_part(item, wanted.clone()).await {
+    if let Some(bytes) = store.read_part(item, asked.frame_len, wanted.clone()).await {
         return answer(group, item, Ok(bytes));
     }
     let wanted = wanted.start as usize..wanted.end as usize;
     match store.read_item(item).await {
-        Ok(whole) if whole.len() < wanted.end => Ok(peer::Fetched::default()),
+        Ok(whole) if whole.len() != asked.frame_len as usize || whole.len() < wanted.end => {
+            Ok(peer::Fetched::default())
+        }
         read => answer(group, item, read.map(|whole| whole.slice(wanted))),
     }
 }

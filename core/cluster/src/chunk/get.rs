@@ -218,7 +218,10 @@ async fn frame(
             chunk,
             frame: piece.at.frame,
         };
-        if let Some(bytes) = store.read_part(item, piece.wanted.clone()).await {
+        if let Some(bytes) = store
+            .read_part(item, piece.frame_len, piece.wanted.clone())
+            .await
+        {
             return Ok(bytes);
         }
     }

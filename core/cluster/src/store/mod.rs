@@ -467,10 +467,12 @@ impl LocalStore {
     pub(crate) fn read_part(
         &self,
         item: LogItem,
+        frame_len: u32,
         wanted: Range<u32>,
     ) -> BoxFuture<'_, Option<Bytes>> {
         Box::pin(async move {
-            let location = self.locations.get(&item).ok()??;
+            let location = self.locations.get(&item).ok()?;
+            let location = location.filter(|location| location.len == frame_len)?;
             self.log.read_part(location, &item, wanted).await
         })
     }

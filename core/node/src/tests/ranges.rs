@@ -109,17 +109,51 @@ fn damaged_block_fails_only_the_ranges_that_need_it() {
     });
 }
 
-/// Reads a range that is damaged on node 1. Returns the length of the shortest data that a peer sent.
-async fn fetched_len(peers: ClusterVersion, do_peers_know_ranges: bool) -> usize {
+/// Three nodes at this version, with an object that is damaged on node 1.
+async fn damaged_cluster(version: ClusterVersion) -> (Nodes, Bucket) {
     let change = |options: &mut NodeOptions| {
         options.limits.chunk_bytes = FRAME as u32;
-        options.max_initial_version = Some(peers);
+        options.max_initial_version = Some(version);
     };
     let nodes = Nodes::start(3, 3, |_| {}, change).await;
     let bucket = make_bucket(&nodes.node(1).kv(), "files").await;
     put(&nodes.node(1).kv(), &bucket, "key", content()).await;
     clock::sleep(Duration::from_secs(2)).await;
     damage(&nodes.disks[0]);
+    (nodes, bucket)
+}
+
+#[test]
+fn replica_never_sends_a_damaged_block() {
+    for second in [1, 2] {
+        run(4, async {
+            let (nodes, bucket) = damaged_cluster(ClusterVersion::NEWEST).await;
+            damage(&nodes.disks[second]);
+            read(nodes.node(1), &bucket, "key", WANTED).await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn range_of_a_frame_with_the_wrong_length_is_rejected() {
+    run(5, async {
+        let (nodes, bucket) = damaged_cluster(ClusterVersion::NEWEST).await;
+        let kv = nodes.node(2).kv();
+        let version = kv.head(&bucket, b"key", &VersionSelector::Current).await;
+        let mut version = version.unwrap().unwrap();
+        let minikv_base::types::content::Content::Chunks(chunks) = &mut version.content else {
+            panic!("the object is not stored in chunks");
+        };
+        chunks.len -= 1;
+        let pieces = kv.content(&version, WANTED.start as u64..WANTED.end as u64);
+        let read = pieces.try_collect::<Vec<Bytes>>().await;
+        assert!(matches!(read, Err(KvError::Damaged(_))), "it was served");
+    });
+}
+
+/// Reads the damaged range. Returns the length of the shortest data that a peer sent.
+async fn fetched_len(version: ClusterVersion, do_peers_know_ranges: bool) -> usize {
+    let (nodes, bucket) = damaged_cluster(version).await;
     let shortest = Arc::new(AtomicUsize::new(usize::MAX));
     let (seen, net) = (shortest.clone(), nodes.net.clone());
     nodes.net.tap(move |sent| {
