@@ -168,11 +168,16 @@ impl StoredUser<'_> {
         let mut names = self.policy_names(view, key_claims)?;
         // A policy that the user also has from another source applies in full.
         names.sort_by_key(|(_, source)| source.is_disabled());
-        let (mut policies, mut enabled) = (Vec::<(String, PolicyText)>::new(), 0);
+        // All policies are read before one is found to be missing. A gateway then fetches them together.
+        let mut found = Vec::<(String, PolicySource, Option<PolicyText>)>::new();
         for (name, source) in names {
-            if policies.iter().any(|(known, _)| *known == name) {
-                continue;
+            if found.iter().all(|(known, ..)| *known != name) {
+                let text = policy_text(view, self.tenant, &name)?;
+                found.push((name, source, text));
             }
+        }
+        let (mut policies, mut enabled) = (Vec::new(), 0);
+        for (name, source, text) in found {
             enabled += usize::from(!source.is_disabled());
             let inherited_from = match &source {
                 PolicySource::User => None,
@@ -185,7 +190,7 @@ impl StoredUser<'_> {
                 PolicySource::Claim => Some("the user's claims".to_owned()),
             };
             // A missing policy cannot be skipped, because it could deny something.
-            let text = match (policy_text(view, self.tenant, &name)?, source) {
+            let text = match (text, source) {
                 (Some(text), PolicySource::Claim)
                     if self.tenant != DEFAULT_TENANT && exceeds_tenant(&text) =>
                 {
