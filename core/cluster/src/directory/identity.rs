@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use minikv_base::ids::TenantId;
-use minikv_base::types::{AccountId, Bucket, IdentityChange, KvError, Limit, Refusal, Tenant};
+use minikv_base::types::{
+    AccountId, Bucket, IdentityChange, KvError, Limit, Refusal, SharedTable, Tenant,
+};
 use minikv_proto::rates::TenantRates;
 use minikv_proto::{entry as wire, row};
 use minikv_state::apply_result::Done;
@@ -23,7 +25,7 @@ use minikv_state::{keys, read};
 use minikv_storage::engine::{EngineError, View};
 use minikv_storage::log::WriteKind;
 
-use super::{Outcome, lookup, rates};
+use super::{Outcome, lookup, rates, tables};
 use crate::shard::router::Router;
 use crate::store::index_catalog::{DirectoryIndex, IndexTerm};
 
@@ -112,6 +114,10 @@ impl IdentityView<'_> {
 
     pub fn rates(&self, tenant: TenantId) -> Result<TenantRates, EngineError> {
         rates::of_tenant(self.view, tenant)
+    }
+
+    pub fn shared_row(&self, table: SharedTable, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(read::opaque(self.view, tables::number(table), key)?.map(|row| row.value))
     }
 }
 

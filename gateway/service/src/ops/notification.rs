@@ -42,7 +42,10 @@ pub async fn put_bucket_notification(
     check(&rules, &|_| true)?;
     let failed = |error| OpError::kv(error, &bucket.name, "");
     let mut minio_arns = BTreeSet::new();
-    for rule in &rules {
+    for (at, rule) in rules.iter().enumerate() {
+        if rules[..at].iter().any(|earlier| earlier.arn == rule.arn) {
+            continue;
+        }
         let target = rule.target()?;
         let (definition, _) = ctx.outbound().definition(target).await.map_err(failed)?;
         if definition

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use minikv_cluster::kv::{Kv, KvError, SharedTable};
+use minikv_cluster::kv::{EngineError, IdentityView, Kv, KvError, SharedTable};
 use minikv_model::object::dates::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -83,8 +83,16 @@ fn row_name(target: &str) -> Bytes {
     format!("/dropped/{target}").into()
 }
 
+pub(super) fn of_target(
+    view: &IdentityView<'_>,
+    target: &str,
+) -> Result<Option<DroppedEvents>, EngineError> {
+    let row = view.shared_row(TABLE, &row_name(target))?;
+    Ok(row.and_then(|row| serde_json::from_slice(&row).ok()))
+}
+
 /// Also returns the row's revision.
-pub(super) async fn read(kv: &Kv, target: &str) -> Result<(Option<DroppedEvents>, u64), KvError> {
+async fn read(kv: &Kv, target: &str) -> Result<(Option<DroppedEvents>, u64), KvError> {
     let row = kv.shared_row(TABLE, &row_name(target)).await?;
     Ok(row.map_or((None, 0), |row| {
         (serde_json::from_slice(&row.value).ok(), row.revision)

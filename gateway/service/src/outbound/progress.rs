@@ -8,7 +8,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
 use bytes::Bytes;
-use minikv_cluster::kv::{FeedToken, Kv, KvError, SharedTable};
+use minikv_cluster::kv::{EngineError, FeedToken, IdentityView, Kv, KvError, SharedTable};
 use minikv_model::object::json;
 use serde::{Deserialize, Serialize};
 
@@ -70,6 +70,13 @@ pub async fn read(kv: &Kv, target: &str) -> Result<(Option<DeliveryProgress>, u6
     Ok(row.map_or((None, 0), |row| {
         (DeliveryProgress::decode(&row.value), row.revision)
     }))
+}
+
+/// The saved status of a target or a replication link.
+pub(crate) fn status(view: &IdentityView<'_>, queue: &str) -> Result<DeliveryStatus, EngineError> {
+    let row = view.shared_row(TABLE, queue.as_bytes())?;
+    let progress = row.and_then(|row| DeliveryProgress::decode(&row));
+    Ok(progress.unwrap_or_default().status)
 }
 
 /// Returns the progress of all targets. Rows with a `/` in their name belong to replication or are

@@ -2,13 +2,13 @@
 //!
 //! Always true: `MINIO_NOTIFY_*` variables never replace or delete a target that root defined.
 
-use minikv_cluster::kv::KvError;
+use bytes::Bytes;
+use minikv_cluster::kv::{IdentityView, Kv, KvError};
 use minikv_config::targets::{TargetOptions, TargetSettings};
 use minikv_model::object::dates::rfc3339;
 use minikv_model::object::target_kind::{TargetKind, target_arn};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 use super::address::{self, TargetUrl};
 use super::broker::ConnectBroker;
@@ -160,30 +160,42 @@ pub async fn list(outbound: &Outbound) -> Result<Vec<TargetDetails>, KvError> {
         return Ok(Vec::new());
     }
     let mut all = outbound.rules(None).await?;
-    let mut progress: BTreeMap<_, _> = progress::all(kv).await?.into_iter().collect();
     let mut details = Vec::new();
-    for (name, row) in rows {
-        let name = String::from_utf8_lossy(&name).into_owned();
-        let status = progress.remove(&name).flatten().unwrap_or_default().status;
+    for ((name, status, dropped), (_, row)) in deliveries_of(kv, &rows).await?.into_iter().zip(rows)
+    {
         let sources = all.remove(&name).unwrap_or_default();
-        let (dropped, _) = dropped::read(kv, &name).await?;
         details.push(describe(name, &row, &sources, status, dropped));
     }
     Ok(details)
 }
 
-/// The delivery status and the dropped events of each target. Unlike `list`, it reads no bucket.
-pub async fn deliveries(
-    outbound: &Outbound,
-) -> Result<Vec<(String, progress::DeliveryStatus, Option<DroppedEvents>)>, KvError> {
-    let (kv, mut all) = (&outbound.inner.kv, Vec::new());
-    for (name, _) in kv.shared_rows(TABLE).await? {
-        let name = String::from_utf8_lossy(&name).into_owned();
-        let (progress, _) = progress::read(kv, &name).await?;
-        let (dropped, _) = dropped::read(kv, &name).await?;
-        all.push((name, progress.unwrap_or_default().status, dropped));
+/// A target's name, its delivery status and its dropped events.
+pub type TargetDelivery = (String, progress::DeliveryStatus, Option<DroppedEvents>);
+
+/// Unlike `list`, it reads no bucket.
+pub async fn deliveries(outbound: &Outbound) -> Result<Vec<TargetDelivery>, KvError> {
+    let kv = &outbound.inner.kv;
+    deliveries_of(kv, &kv.shared_rows(TABLE).await?).await
+}
+
+async fn deliveries_of(
+    kv: &Kv,
+    targets: &[(Bytes, Bytes)],
+) -> Result<Vec<TargetDelivery>, KvError> {
+    if targets.is_empty() {
+        return Ok(Vec::new());
     }
-    Ok(all)
+    let look = |view: &IdentityView<'_>| {
+        let mut all = Vec::with_capacity(targets.len());
+        for (name, _) in targets {
+            let name = String::from_utf8_lossy(name).into_owned();
+            let status = progress::status(view, &name)?;
+            let dropped = dropped::of_target(view, &name)?;
+            all.push((name, status, dropped));
+        }
+        Ok(all)
+    };
+    kv.identities(look).await
 }
 
 fn describe(

@@ -86,12 +86,15 @@ pub async fn put_bucket_replication(
     let known = settings_of(&bucket)?.replication.unwrap_or_default().rules;
     let failed = |error| OpError::kv(error, &bucket.name, "");
     let mut stores: BTreeMap<Destination, Option<String>> = BTreeMap::new();
-    let mut now = None;
+    let (mut now, mut allowed_sites) = (None, Vec::new());
     for rule in &mut new.rules {
         let to = rule.destination();
         let to = to.map_err(|error| OpError::Request(error.to_string()))?;
-        let allowed = ctx.outbound().check_site_tenant(&to.site, bucket.tenant);
-        allowed.await.map_err(|error| site_error(error, &to))?;
+        if !allowed_sites.contains(&to.site) {
+            let allowed = ctx.outbound().check_site_tenant(&to.site, bucket.tenant);
+            allowed.await.map_err(|error| site_error(error, &to))?;
+            allowed_sites.push(to.site.clone());
+        }
         if let Some(known) = known.iter().find(|known| known.is_same(rule)) {
             rule.clone_from(known);
             continue;

@@ -3,7 +3,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use minikv_cluster::kv::{ChangeFilter, ChangesError, DirectoryPage, Kv, ListWindow};
+use futures::future::try_join_all;
+use minikv_cluster::kv::{ChangeFilter, ChangesError, DirectoryPage, IdentityView, Kv, ListWindow};
 use minikv_model::object::dates::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,8 @@ const MOST_COUNTED: u64 = 10_000;
 /// Each destination reads the feed, and lists its recent failures.
 const BUCKETS_PER_PAGE: usize = 50;
 const PAGE: usize = 1_000;
+/// Each holds a page of the feed.
+const CONCURRENT_LINKS: usize = 8;
 
 /// A bucket and the bucket that it is replicated to.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -71,9 +74,12 @@ pub async fn link_page(
     let kv = ctx.outbound().kv();
     let watermark = Watermark::read(kv, watermark::LINKS).await?;
     let buckets = crate::outbound::sources::replicated_page(kv, &window).await?;
-    let mut lines = Vec::new();
-    for (name, wanted) in wanted(buckets.items) {
-        lines.push(line(ctx, &name, &wanted, &watermark).await?);
+    let (links, mut lines) = (Vec::from_iter(wanted(buckets.items)), Vec::new());
+    for links in links.chunks(CONCURRENT_LINKS) {
+        let reads = links
+            .iter()
+            .map(|(name, wanted)| line(ctx, name, wanted, &watermark));
+        lines.append(&mut try_join_all(reads).await?);
     }
     lines.sort_by(|one, other| one.bucket.cmp(&other.bucket));
     Ok(DirectoryPage {
@@ -93,17 +99,25 @@ pub async fn first_links(
     };
     let kv = ctx.outbound().kv();
     let buckets = crate::outbound::sources::replicated_page(kv, &window).await?;
-    let mut reads = Vec::new();
-    for (name, wanted) in wanted(buckets.items) {
-        reads.push(async move {
-            let row = kv.shared_row(report::TABLE, name.as_bytes()).await?;
-            let report = row.map(|row| Report::decode(&row.value));
-            let failed = report.is_some_and(|it| it.failed > 0 || it.skipped.has_unwanted());
-            let (progress, _) = progress::read(kv, &name).await?;
-            Ok((wanted.to.site, progress.unwrap_or_default().status, failed))
-        });
+    let links = wanted(buckets.items);
+    if links.is_empty() {
+        return Ok(Vec::new());
     }
-    futures::future::try_join_all(reads).await
+    let look = |view: &IdentityView<'_>| {
+        let mut all = Vec::with_capacity(links.len());
+        for (name, wanted) in &links {
+            let row = view.shared_row(report::TABLE, name.as_bytes())?;
+            let report = row.map(|row| Report::decode(&row));
+            let failed = report.is_some_and(|it| it.failed > 0 || it.skipped.has_unwanted());
+            all.push((
+                wanted.to.site.clone(),
+                progress::status(view, name)?,
+                failed,
+            ));
+        }
+        Ok(all)
+    };
+    Ok(kv.identities(look).await?)
 }
 
 async fn line(
