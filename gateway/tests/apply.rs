@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::groups::{cli, may_write, rejected};
 use crate::process::signed::Key;
-use crate::process::{Server, fails, five_nodes, http, minikv, repository};
+use crate::process::{Server, all_metrics, fails, five_nodes, http, minikv, repository};
 
 pub const SECRET: &str = "secret-4711";
 const EVERYTHING: &str = r#"
@@ -258,6 +258,94 @@ fn apply_that_is_interrupted_by_a_kill_can_be_completed() {
             .count(),
         300
     );
+}
+
+fn with_quotas(prefix: &str, count: usize) -> Value {
+    let item = |n| json!({ "name": format!("{prefix}-{n:04}"), "quota": { "objects": 9 } });
+    (0..count).map(item).collect()
+}
+
+#[test]
+fn new_tenants_and_buckets_share_fsyncs_and_are_each_audited() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::spawn(dir, &[], &[]).unwrap();
+    let fsyncs = || -> usize {
+        let metrics = all_metrics(dir, &server);
+        let counts = metrics
+            .lines()
+            .filter(|line| line.starts_with("minikv_fsync_duration_seconds_count"));
+        counts
+            .map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap())
+            .sum()
+    };
+    let state = json!({ "tenants": with_quotas("team", 20), "buckets": with_quotas("box", 40) });
+    let before = fsyncs();
+    let output = apply(dir, &state.to_string());
+    let used = fsyncs() - before;
+    assert!(output.ends_with("60 created, 0 updated\n"), "{output}");
+    // One at a time, they take about seven each.
+    assert!(used < 5 * 60, "{used} fsyncs for 60 items");
+    assert_eq!(cli(dir, "apply state"), "no changes\n");
+    crate::sso::eventually("each item is in the audit trail", || {
+        cli(dir, "audit search --json")
+            .matches("ApplyCreate")
+            .count()
+            == 60
+    });
+}
+
+#[test]
+fn buckets_are_audited_even_if_the_client_disconnects() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start_node(dir, &[]);
+    write(
+        dir,
+        &json!({ "buckets": with_quotas("box", 2_000) }).to_string(),
+    );
+    let mut command = minikv(dir, &["apply", "state"]).spawn().unwrap();
+    crate::sso::eventually("a bucket exists", || cli(dir, "bucket ls").contains("box-"));
+    command.kill().unwrap();
+    assert!(!command.wait().unwrap().success(), "it was not interrupted");
+    crate::sso::eventually("each bucket is in the audit trail", || {
+        let (trail, buckets) = (cli(dir, "audit search --json"), cli(dir, "bucket ls"));
+        let mut names = buckets
+            .split_whitespace()
+            .filter(|word| word.starts_with("box-"));
+        names.all(|name| trail.contains(name))
+    });
+}
+
+/// A gateway's read may take at most 200 round trips to a node.
+#[test]
+fn user_with_hundreds_of_policies_is_served_by_a_gateway() {
+    let [node_home, gateway_home] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let dir = node_home.path();
+    let rpc = format!("127.0.0.1:{}", minikv_tests::server::free_port());
+    let _node = Server::spawn(dir, &["--rpc-addr", &rpc, "--advertise-addr", &rpc], &[]).unwrap();
+    let names: Vec<_> = (0..220).map(|n| format!("p{n}")).collect();
+    let policy = |name: &String| {
+        let resource = format!("arn:aws:s3:::demo/{name}");
+        let statement =
+            json!({ "Effect": "Allow", "Action": "s3:PutObject", "Resource": resource });
+        json!({ "name": name, "document": json!({ "Statement": [statement] }).to_string() })
+    };
+    let state = json!({
+        "policies": names.iter().map(policy).collect::<Value>(),
+        "users": [{ "name": "app", "policies": names }],
+        "keys": [{ "access-key": "APPKEY", "user": "app", "secret": SECRET }],
+        "buckets": [{ "name": "demo" }],
+    });
+    apply(dir, &state.to_string());
+    let invitation = cli(dir, "cluster token --role gateway --join-only");
+    let role = [
+        ("MINIKV_ROLE", "gateway"),
+        ("MINIKV_JOIN", invitation.trim()),
+    ];
+    let gateway = Server::spawn(gateway_home.path(), &[], &role).unwrap();
+    assert!(may_write(&gateway, &key("APPKEY"), "p219"));
+    assert!(!may_write(&gateway, &key("APPKEY"), "p220"));
 }
 
 #[test]

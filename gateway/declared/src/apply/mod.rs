@@ -27,6 +27,7 @@ mod targets;
 
 pub use diff::{AppliedChange, FieldChange, ItemKind};
 pub use export_pages::StateExport;
+use futures::future::join_all;
 use minikv_cluster::kv::snapshots::SnapshotError;
 use minikv_cluster::kv::{IdentityChange, IdentityView, Kv};
 use minikv_model::auth::caller::Caller;
@@ -95,7 +96,8 @@ pub async fn apply_state(
             is_whole = true;
             continue;
         }
-        let steps = order::restrictions_first(steps, rows)?;
+        let batches = order::restrictions_first(steps, rows)?;
+        let steps = Vec::from_iter(batches.iter().flatten());
         if options.existing == ExistingItems::Reject
             && let Some(step) = steps.iter().find(|step| !step.change.created)
         {
@@ -112,7 +114,10 @@ pub async fn apply_state(
             )));
         }
         if options.dry_run {
-            let steps = steps.into_iter().filter(|step| !step.is_interim);
+            let steps = batches
+                .into_iter()
+                .flatten()
+                .filter(|step| !step.is_interim);
             return Ok(steps.map(|step| step.change).collect());
         }
         for step in &steps {
@@ -132,20 +137,28 @@ pub async fn apply_state(
         let has_new_tenants = steps
             .iter()
             .any(|step| matches!(step.write, Write::NewTenant(..)));
-        for step in steps {
-            if has_new_tenants && step.change.kind != ItemKind::Tenant {
+        for batch in batches {
+            if has_new_tenants
+                && batch
+                    .iter()
+                    .any(|step| step.change.kind != ItemKind::Tenant)
+            {
                 continue 'planning;
             }
-            let result = run(kv, &step).await;
-            if matches!(result, Ok(false)) {
+            // Every step runs to its end, even if another fails.
+            let running = batch
+                .iter()
+                .map(|step| run_audited(kv, step, caller, audit));
+            let results = join_all(running).await;
+            let mut is_current = true;
+            for (step, result) in batch.into_iter().zip(results) {
+                let is_applied = result?;
+                is_current &= is_applied;
+                applied.extend((is_applied && !step.is_interim).then_some(step.change));
+            }
+            if !is_current {
                 continue 'planning;
             }
-            // A step that failed may have taken effect.
-            if let Some(audit) = audit {
-                step.change.record(audit, caller, result.is_err());
-            }
-            result?;
-            applied.extend((!step.is_interim).then_some(step.change));
         }
         if applied.iter().any(|change| {
             change.kind == ItemKind::User
@@ -160,6 +173,47 @@ pub async fn apply_state(
         KvError::SlowDown("another client keeps changing the declared items; try again".to_owned())
             .into(),
     )
+}
+
+async fn run_audited(
+    kv: &Kv,
+    step: &Step,
+    caller: &Caller,
+    audit: Option<&Audit>,
+) -> Result<bool, KvError> {
+    // A step that fails or is interrupted may have taken effect.
+    let mut record = StepRecord {
+        step,
+        caller,
+        audit,
+        has_failed: true,
+    };
+    let is_applied = run(kv, step).await?;
+    record.finish(is_applied);
+    Ok(is_applied)
+}
+
+/// Audits a step when it is dropped, which also happens if the client disconnects.
+struct StepRecord<'a> {
+    step: &'a Step,
+    caller: &'a Caller,
+    audit: Option<&'a Audit>,
+    has_failed: bool,
+}
+
+impl StepRecord<'_> {
+    fn finish(&mut self, is_applied: bool) {
+        self.has_failed = false;
+        self.audit = self.audit.filter(|_| is_applied);
+    }
+}
+
+impl Drop for StepRecord<'_> {
+    fn drop(&mut self) {
+        if let Some(audit) = self.audit {
+            self.step.change.record(audit, self.caller, self.has_failed);
+        }
+    }
 }
 
 /// Returns false if what the step was planned on has changed.

@@ -52,16 +52,7 @@ impl Snapshot {
             snapshot.fill(view, state)?;
             Ok(snapshot)
         };
-        let mut snapshot = kv.identities(look).await?;
-        for target in targets {
-            // The planner reports an invalid name.
-            if let Ok(name) = full_name(&target.name, &target.url)
-                && let Some(row) = kv.shared_row(SharedTable::Targets, name.as_bytes()).await?
-            {
-                snapshot.targets.insert(name, row.value);
-            }
-        }
-        Ok(snapshot)
+        kv.identities(look).await
     }
 
     fn fill(&mut self, view: &IdentityView<'_>, state: &DeclaredState) -> Result<(), EngineError> {
@@ -78,6 +69,14 @@ impl Snapshot {
                     let limit = view.limit(AccountId::Bucket(bucket.id))?;
                     self.buckets.insert(name, (bucket, limit));
                 }
+            }
+        }
+        for target in &state.targets {
+            // The planner reports an invalid name.
+            if let Ok(name) = full_name(&target.name, &target.url)
+                && let Some(row) = view.shared_row(SharedTable::Targets, name.as_bytes())?
+            {
+                self.targets.insert(name, row);
             }
         }
         let mut keys = self.row_keys(state);

@@ -17,6 +17,9 @@ use super::plan::{Checked, Step, Write, invalid};
 use minikv_service::store::TenantId;
 use minikv_service::tenancy::identity::rows::{self, ALL_TENANTS};
 
+/// How many tenants, buckets or targets change at once, and so share their fsyncs.
+const MAX_BATCH: usize = 32;
+
 pub(super) type Rows = BTreeMap<Bytes, Bytes>;
 /// What a field allows or denies. The flag is true for a denial.
 type Rules = BTreeSet<(bool, String)>;
@@ -52,8 +55,9 @@ pub(super) fn needs_all_rows(steps: &[Step]) -> bool {
     steps.len() > 1 && steps.iter().any(changes_existing_access)
 }
 
-/// `stored` holds the identity rows that the steps were planned on.
-pub(super) fn restrictions_first(steps: Vec<Step>, mut stored: Rows) -> Checked<Vec<Step>> {
+/// Returns batches, each of which must be complete before the next begins. The steps of one batch are
+/// independent. `stored` holds the identity rows that the steps were planned on.
+pub(super) fn restrictions_first(steps: Vec<Step>, mut stored: Rows) -> Checked<Vec<Vec<Step>>> {
     let mut planned = stored.clone();
     for step in &steps {
         if let Write::Row { key, row, .. } = &step.write {
@@ -79,9 +83,8 @@ pub(super) fn restrictions_first(steps: Vec<Step>, mut stored: Rows) -> Checked<
         check_independent(mixed.map(|(_, step)| step), versions)?;
     }
     phased.sort_by_key(|(phase, _)| *phase);
-    let mut steps = Vec::from_iter(phased.into_iter().map(|(_, step)| step));
     // A step's preconditions are the rows as the steps before it leave them.
-    for step in &mut steps {
+    for (_, step) in &mut phased {
         if let Write::Row {
             inputs, key, row, ..
         } = &mut step.write
@@ -92,7 +95,23 @@ pub(super) fn restrictions_first(steps: Vec<Step>, mut stored: Rows) -> Checked<
             stored.insert(key.clone(), row.clone());
         }
     }
-    Ok(steps)
+    Ok(batches(phased))
+}
+
+/// Identity rows share one revision, so concurrent changes to them would only conflict.
+fn batches(phased: Vec<(Phase, Step)>) -> Vec<Vec<Step>> {
+    let (mut batches, mut previous) = (Vec::<Vec<Step>>::new(), None);
+    for (phase, step) in phased {
+        let is_row = matches!(step.write, Write::Row { .. });
+        let class = (!is_row).then_some((phase, step.change.kind));
+        let may_join = class.is_some() && class == previous;
+        match batches.last_mut() {
+            Some(batch) if may_join && batch.len() < MAX_BATCH => batch.push(step),
+            _ => batches.push(vec![step]),
+        }
+        previous = class;
+    }
+    batches
 }
 
 /// Fails if two of these steps change the access of a user that stays enabled.
