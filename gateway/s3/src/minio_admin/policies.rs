@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use futures::future::join_all;
 use http::{Method, StatusCode};
 use minikv_model::auth::policy::{Dialect, builtin};
 use minikv_model::object::dates;
@@ -20,7 +21,7 @@ use tokio::sync::Mutex;
 
 use super::json_text::{JsonEntries, object};
 use super::ldap::{NEEDS_PROVIDER, UserSource, create_if_missing};
-use super::port::{Admin, MinioAdminError, Path};
+use super::port::{Admin, CONCURRENT_READS, MinioAdminError, Path};
 use super::{AdminQuery, AdminReply, groups, read, users};
 
 pub(crate) const NO_SUCH_POLICY: &str = "XMinioAdminNoSuchPolicy";
@@ -133,11 +134,14 @@ pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
         }
     }
     let mut listed = JsonEntries::default();
-    for name in names {
-        match text(admin, &name).await {
-            // A parallel call has removed it.
-            Err(error) if error.code == NO_SUCH_POLICY => {}
-            text => admin.memory.add(listed.insert(&name, text?))?,
+    for names in Vec::from_iter(names).chunks(CONCURRENT_READS) {
+        let texts = join_all(names.iter().map(|name| text(admin, name))).await;
+        for (name, text) in names.iter().zip(texts) {
+            match text {
+                // A parallel call has removed it.
+                Err(error) if error.code == NO_SUCH_POLICY => {}
+                text => admin.memory.add(listed.insert(name, text?))?,
+            }
         }
     }
     Ok(AdminReply::Json(listed.into_object()))

@@ -115,6 +115,9 @@ pub struct Admin {
     pub memory: CallMemory,
 }
 
+/// How many items of a list are read at once. On a gateway, each read waits for a node.
+pub(super) const CONCURRENT_READS: usize = 16;
+
 fn parsed(body: &[u8]) -> Value {
     serde_json::from_slice(body).unwrap_or(Value::Null)
 }

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::try_join_all;
 use http::StatusCode;
 use http::request::Parts;
 use minikv_model::auth::action::Action;
 use minikv_model::auth::caller::{Caller, ClientAddress, RequestFacts, Transport};
 use minikv_model::object::dates;
 use minikv_service::ops::{self, ListBuckets, OpContext, OpError};
-use minikv_service::store::Versioning;
+use minikv_service::store::{Bucket, Versioning};
 use minikv_service::tenancy::bucket::BucketRef;
 use minikv_service::tenancy::identity::list::ListHint;
 use minikv_service::tenancy::tenant::own_name;
@@ -18,7 +19,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::json_text::{JsonEntries, object};
-use super::port::{Admin, MinioAdminError, Path};
+use super::port::{Admin, CONCURRENT_READS, MinioAdminError, Path};
 use super::{AdminReply, unavailable};
 use crate::error::WireError;
 
@@ -114,30 +115,13 @@ pub async fn account(
     };
     admin.memory.add(listed.len() * BUCKET_BYTES)?;
     let mut buckets = JsonEntries::default();
-    for bucket in listed {
-        let name = BucketRef::named(own_name(&bucket.name));
-        let allowed = ops::allowed_actions(ctx, &caller.again(), &name, "object")
-            .await
-            .map_err(WireError::from)?;
-        let mut line = json!({
-            "name": name.name,
-            "created": dates::rfc3339(bucket.created_ms),
-            "access": { "read": allowed.contains(&Action::ListBucket), "write": allowed.contains(&Action::PutObject) },
-        });
-        if allowed.contains(&Action::GetBucketVersioning) {
-            line["details"] = json!({
-                "versioning": bucket.versioning == Versioning::Enabled,
-                "versioningSuspended": bucket.versioning == Versioning::Suspended,
-                "locking": bucket.lock.is_some(),
-            });
+    for listed in listed.chunks(CONCURRENT_READS) {
+        let lines = listed
+            .iter()
+            .map(|bucket| bucket_line(ctx, &caller, bucket, &usage));
+        for line in try_join_all(lines).await.map_err(WireError::from)? {
+            buckets.push(line);
         }
-        if let Some(used) = usage.get(&*name.name) {
-            let limit = used.limit_bytes.unwrap_or_default();
-            line["size"] = json!(used.bytes);
-            line["objects"] = json!(used.objects);
-            line["details"]["quota"] = json!({ "quota": limit, "size": limit });
-        }
-        buckets.push(line);
     }
     Ok(AdminReply::Json(object([
         (
@@ -147,6 +131,35 @@ pub async fn account(
         ("Policy", combined_policy(&caller)?.to_string()),
         ("Buckets", buckets.into_array()),
     ])))
+}
+
+async fn bucket_line(
+    ctx: &OpContext,
+    caller: &Caller,
+    bucket: &Bucket,
+    usage: &BTreeMap<&str, &UsageLine>,
+) -> Result<Value, OpError> {
+    let name = BucketRef::named(own_name(&bucket.name));
+    let allowed = ops::allowed_actions(ctx, &caller.again(), &name, "object").await?;
+    let mut line = json!({
+        "name": name.name,
+        "created": dates::rfc3339(bucket.created_ms),
+        "access": { "read": allowed.contains(&Action::ListBucket), "write": allowed.contains(&Action::PutObject) },
+    });
+    if allowed.contains(&Action::GetBucketVersioning) {
+        line["details"] = json!({
+            "versioning": bucket.versioning == Versioning::Enabled,
+            "versioningSuspended": bucket.versioning == Versioning::Suspended,
+            "locking": bucket.lock.is_some(),
+        });
+    }
+    if let Some(used) = usage.get(&*name.name) {
+        let limit = used.limit_bytes.unwrap_or_default();
+        line["size"] = json!(used.bytes);
+        line["objects"] = json!(used.objects);
+        line["details"]["quota"] = json!({ "quota": limit, "size": limit });
+    }
+    Ok(line)
 }
 
 /// The statements of all the user's policies. Null for root, whose access does not come from policies.
