@@ -67,6 +67,28 @@ struct MembershipArgs {
     users: Vec<String>,
 }
 
+impl MembershipArgs {
+    async fn change(
+        &self,
+        method: Method,
+        verb: &str,
+        preposition: &str,
+        output: Output,
+    ) -> Result<(), Failure> {
+        let GroupNameArgs { name, scope } = &self.group;
+        let done = |user: &str| format!("{verb} {user} {preposition} group {name}");
+        scope
+            .change_each(
+                method,
+                &["groups", name, "members"],
+                &self.users,
+                output,
+                done,
+            )
+            .await
+    }
+}
+
 impl GroupNameArgs {
     async fn change(
         &self,
@@ -116,32 +138,8 @@ pub async fn run(args: GroupArgs, output: Output) -> Result<(), Failure> {
                 },
             )
         }
-        GroupCommand::Add(MembershipArgs { group, users }) => {
-            for user in &users {
-                group
-                    .change(
-                        Method::PUT,
-                        &["members", user],
-                        &format!("added {user} to"),
-                        output,
-                    )
-                    .await?;
-            }
-            Ok(())
-        }
-        GroupCommand::Remove(MembershipArgs { group, users }) => {
-            for user in &users {
-                group
-                    .change(
-                        Method::DELETE,
-                        &["members", user],
-                        &format!("removed {user} from"),
-                        output,
-                    )
-                    .await?;
-            }
-            Ok(())
-        }
+        GroupCommand::Add(args) => args.change(Method::PUT, "added", "to", output).await,
+        GroupCommand::Remove(args) => args.change(Method::DELETE, "removed", "from", output).await,
         GroupCommand::Disable(group) => {
             group
                 .change(Method::POST, &["disable"], "disabled", output)

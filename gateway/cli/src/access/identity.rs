@@ -8,7 +8,7 @@ use minikv_model::object::json;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::operations::cluster::ask;
+use crate::operations::cluster::{ask, connect};
 use minikv_client::ClientCall;
 use minikv_client::body::CallBody;
 use minikv_client::connection::ConnectionArgs;
@@ -40,6 +40,26 @@ impl TenantScopeArgs {
     /// Sends a change without retries, because a repeat would be rejected as already done.
     pub async fn change<T: DeserializeOwned>(&self, call: ClientCall) -> Result<T, Failure> {
         ask(&self.target, call.once()).await
+    }
+
+    /// Changes the items below `path` in order, and stops at the first failure. One client sends all
+    /// requests, because each new one connects and identifies the server again.
+    pub(crate) async fn change_each(
+        &self,
+        method: Method,
+        path: &[&str],
+        items: &[String],
+        output: Output,
+        done: impl Fn(&str) -> String,
+    ) -> Result<(), Failure> {
+        let client = connect(&self.target)?;
+        for item in items {
+            let call = self.call(method.clone(), &[path, &[item.as_str()]].concat());
+            let response: serde_json::Value =
+                client.send_json(call.once().service("minikv")).await?;
+            output.answer(|| done(item), || response)?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn list<T: Paged>(&self, call: ClientCall) -> Result<T, Failure> {

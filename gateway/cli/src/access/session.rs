@@ -4,7 +4,6 @@ use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::providers::SignInSessions;
 use minikv_service::tenancy::identity::sign_in::SessionLine;
-use serde_json::Value;
 
 use super::identity::{TenantScopeArgs, print};
 use minikv_client::exit::{Exit, Failure};
@@ -87,14 +86,11 @@ pub async fn run(args: SessionArgs, output: Output) -> Result<(), Failure> {
                 return Err(Failure::new(Exit::NotFound, "this user has no sessions")
                     .fix("list sessions with minikv session ls"));
             }
-            for id in ids {
-                let response: Value = filter
-                    .scope
-                    .change(filter.scope.call(Method::DELETE, &["sessions", &id]))
-                    .await?;
-                output.answer(|| format!("revoked session {id}"), || response)?;
-            }
-            Ok(())
+            let done = |id: &str| format!("revoked session {id}");
+            filter
+                .scope
+                .change_each(Method::DELETE, &["sessions"], &ids, output, done)
+                .await
         }
     }
 }

@@ -127,9 +127,12 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     target: &ConnectionArgs,
     call: ClientCall,
 ) -> Result<T, Failure> {
+    connect(target)?.send_json(call.service("minikv")).await
+}
+
+pub(crate) fn connect(target: &ConnectionArgs) -> Result<CliClient, Failure> {
     let target = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
-    let client = CliClient::admin(target)?;
-    client.send_json(call.service("minikv")).await
+    CliClient::admin(target)
 }
 
 /// A join token from the server that `target` names.
