@@ -33,7 +33,7 @@ use crate::store::index_catalog::{DirectoryIndex, IndexTerm};
 /// only one of several concurrent changes succeeds.
 const MAX_REPLANS: usize = 256;
 
-/// A consistent view of the identities.
+/// A consistent view of the identities, and of the other rows of group 0.
 pub struct IdentityView<'a> {
     pub(super) view: &'a dyn View,
 }
