@@ -12,14 +12,12 @@ gRPC, watches, browser forms, websites, S3 Control, the console and most of STS.
 
 import argparse
 import os
-import re
 import sys
-from pathlib import Path
 
 from faults.accidents.lab import Lab, form_store, isolate
 from faults.accidents.node import Node
 from shared.operations_calls import SCENARIOS, Scenario
-from shared.operations_store import Peers, Samples, Store
+from shared.operations_store import Peers, Samples, Store, routed_operations
 
 GROWTH, TOLERANCE = 10, 1.5
 # A scenario gets another batch of rounds as long as one of its calls is over the limit.
@@ -37,18 +35,6 @@ WHOLE_STORE = {
     "purgeDrives": "starts a check of every file on the drives",
     "minio:Info": "counts all buckets",
 }
-
-
-def routed_operations(node: Node) -> set[str]:
-    """The OpenAPI document is generated from the route table of the HTTP port."""
-    source = Path(__file__).resolve().parent.parent / "gateway/s3/src"
-    tables = [
-        re.findall(r'\broute\(\s*"(\w+)"', (source / "route_table.rs").read_text()),
-        [f"minio:{name}" for name in re.findall(r"\bCall::(\w+)", (source / "minio_admin/mod.rs").read_text())],
-        [operation["operationId"] for methods in node.report("openapi.json")["paths"].values() for operation in methods.values()],
-    ]
-    assert all(tables), "a route table has changed its form"
-    return {name for table in tables for name in table}
 
 
 def reason_to_grow(name: str, small: Samples, large: Samples) -> str:

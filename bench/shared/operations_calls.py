@@ -303,7 +303,7 @@ def cluster(call: Store) -> None:
     call("upgrade", "POST cluster/upgrade")
     call("joinToken", "POST cluster/token")
     call("gatewayToken", "POST cluster/gateway-tokens")
-    token = json.loads(call("gatewayTokens", "GET cluster/gateway-tokens").body)["tokens"][0]["number"]
+    token = json.loads(call("gatewayTokens", "GET cluster/gateway-tokens").body)["tokens"][-1]["number"]
     call("revokeGatewayToken", f"DELETE cluster/gateway-tokens/{token}")
     call("changeNode", "POST cluster/nodes/1/undrain")
     call("introduce", "POST cluster/initial-nodes", {"question": "00" * 32})

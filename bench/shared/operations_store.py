@@ -1,14 +1,16 @@
 """A store with unrelated items for `operations.py`, and the measurement of one call to it."""
 
 import hashlib
-import http.client
 import json
+import re
 import threading
 import time
 from base64 import b64encode, urlsafe_b64encode
 from collections import defaultdict
 from dataclasses import dataclass, field
+from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -17,9 +19,22 @@ from faults.accidents.cost import cpu_ms
 from faults.accidents.node import Node
 from faults.accidents.objects import in_parallel
 
+REPOSITORY = Path(__file__).resolve().parents[2]
 TENANT = "tenant-access-key", "tenant-secret-key"
 POLICY = json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::data/*"}]})
 Body = bytes | str | dict[str, Any]
+
+
+def routed_operations(node: Node) -> set[str]:
+    """The OpenAPI document is generated from the route table of the HTTP port."""
+    source = REPOSITORY / "gateway/s3/src"
+    tables = [
+        re.findall(r'\broute\(\s*"(\w+)"', (source / "route_table.rs").read_text()),
+        [f"minio:{name}" for name in re.findall(r"\bCall::(\w+)", (source / "minio_admin/mod.rs").read_text())],
+        [operation["operationId"] for methods in node.report("openapi.json")["paths"].values() for operation in methods.values()],
+    ]
+    assert all(tables), "a route table has changed its form"
+    return {name for table in tables for name in table}
 
 
 def xml(**elements: Any) -> str:
@@ -43,6 +58,25 @@ def base64url(data: bytes) -> str:
     return urlsafe_b64encode(data).decode().rstrip("=")
 
 
+def exchange(s3: HTTPConnection, http: HTTPConnection, request: str, body: Body, user: tuple[str, str] | None, headers: dict[str, str]) -> Response:
+    """Sends `METHOD URL` to the port that serves it, signed if there is a user. A relative URL is one of the admin API."""
+    method, url = request.split(" ")
+    url = url if url.startswith("/") else f"/admin/v1/{url}"
+    is_http = url.startswith(("/admin/", "/kv/", "/console/", "/health/", "/livez", "/readyz", "/metrics"))
+    connection, service = (http, "minikv") if is_http else (s3, "s3")
+    body = json.dumps(body) if isinstance(body, dict) else body
+    body = body.encode() if isinstance(body, str) else body
+    headers = {header.replace("_", "-"): value for header, value in headers.items()}
+    if user:
+        headers["x-amz-content-sha256"] = hashlib.sha256(body).hexdigest()
+        if body and not is_http:
+            headers["content-md5"] = b64encode(hashlib.md5(body).digest()).decode()
+        url, headers = sign(f"{connection.host}:{connection.port}", service, method, url, headers, time.time(), user)
+    connection.request(method, url, body, headers)
+    reply = connection.getresponse()
+    return Response(reply.status, reply.read(), {header.lower(): value for header, value in reply.getheaders()})
+
+
 class Peers:
     """What a store connects to: a replication site, and one server that is both a webhook and an OpenID Connect provider."""
 
@@ -62,8 +96,8 @@ class Peers:
         site.require("PUT", "/data?versioning", VERSIONING.encode())
         self.site = {"endpoint": f"http://{site.s3}", "access_key": ROOT[0], "secret_key": ROOT[1]}
 
-    def token(self) -> str:
-        claims = {"iss": self.url, "aud": "store", "sub": "ann", "exp": int(time.time()) + 3600}
+    def token(self, **claims: object) -> str:
+        claims = {"iss": self.url, "aud": "store", "sub": "ann", "exp": int(time.time()) + 3600} | claims
         signed = ".".join(base64url(json.dumps(part).encode()) for part in ({"alg": "EdDSA"}, claims))
         return f"{signed}.{base64url(self.key.sign(signed.encode()))}"
 
@@ -99,7 +133,7 @@ class Store:
     def __init__(self, node: Node, peers: Peers, size: int) -> None:
         self.node, self.peers = node, peers
         self.samples: dict[str, Samples] = defaultdict(Samples)
-        self.connections = {address: http.client.HTTPConnection(address, timeout=120) for address in (node.s3, node.http)}
+        self.connections = {address: HTTPConnection(address, timeout=120) for address in (node.s3, node.http)}
         state: dict[str, list[dict[str, Any]]] = {
             "tenants": [{"name": "small"}],
             "policies": [],
@@ -159,25 +193,12 @@ class Store:
                 return
 
     def __call__(self, name: str, request: str, body: Body = b"", status: int = 200, user: tuple[str, str] = ROOT, **headers: str) -> Response:
-        """Measures `METHOD URL`, unless the name is empty. A relative URL is one of the admin API.
+        """Measures `METHOD URL`, unless the name is empty.
 
         The first word of the name is the operation, and any others describe the variant.
         """
-        method, url = request.split(" ")
-        url = url if url.startswith("/") else f"/admin/v1/{url}"
-        is_http = url.startswith(("/admin/", "/kv/", "/health/", "/livez", "/readyz", "/metrics"))
-        address, service = (self.node.http, "minikv") if is_http else (self.node.s3, "s3")
-        body = json.dumps(body) if isinstance(body, dict) else body
-        body = body.encode() if isinstance(body, str) else body
-        headers = {header.replace("_", "-"): value for header, value in headers.items()}
-        headers["x-amz-content-sha256"] = hashlib.sha256(body).hexdigest()
-        if body and not is_http:
-            headers["content-md5"] = b64encode(hashlib.md5(body).digest()).decode()
-        target, headers = sign(address, service, method, url, headers, time.time(), user)
         before = cpu_ms(self.node)
-        self.connections[address].request(method, target, body, headers)
-        reply = self.connections[address].getresponse()
-        response = Response(reply.status, reply.read(), {header.lower(): value for header, value in reply.getheaders()})
+        response = exchange(self.connections[self.node.s3], self.connections[self.node.http], request, body, user, headers)
         cost = self.cpu_when_idle() - before
         assert response.status == status, f"{name}: {request}: expected {status}, got {response}"
         if name:
