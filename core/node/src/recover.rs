@@ -350,6 +350,11 @@ fn describe(bytes: &bytes::Bytes, directory: Option<&Group>) -> String {
         Body::OpenStage(it) => ("start of an upload of", &it.target),
         Body::Delete(it) => ("delete", &it.target),
         Body::DeleteVersion(it) => ("delete of a version of", &it.target),
+        Body::DeleteVersions(it) => {
+            let targets = it.items.iter().filter_map(|item| item.target.as_ref());
+            let names = Vec::from_iter(targets.map(|target| object_name(directory, target)));
+            return format!("delete of versions of {}", names.join(", "));
+        }
         Body::Copy(it) => ("copy to", &it.target),
         Body::CreateUpload(it) => ("start of a multipart upload of", &it.target),
         Body::ClaimPart(it) => ("part of", &it.target),
@@ -364,8 +369,12 @@ fn describe(bytes: &bytes::Bytes, directory: Option<&Group>) -> String {
     let Some(target) = target else {
         return verb.to_owned();
     };
+    format!("{verb} {}", object_name(directory, target))
+}
+
+fn object_name(directory: Option<&Group>, target: &minikv_proto::entry::Target) -> String {
     let bucket = bucket_name(directory, target.bucket);
-    format!("{verb} {bucket}/{}", String::from_utf8_lossy(&target.key))
+    format!("{bucket}/{}", String::from_utf8_lossy(&target.key))
 }
 
 fn bucket_name(directory: Option<&Group>, id: u64) -> String {
