@@ -5,7 +5,8 @@
 //! Always true:
 //! * only short entries of plain puts wait, and only in a group where those of different nodes have
 //!   recently overlapped. A single client is therefore never delayed;
-//! * a round waits for half of a recent commit's time, and at most `MAX_WAIT`.
+//! * a round waits for three quarters of a recent commit's time, and at most `MAX_WAIT`. With a shorter
+//!   wait, the nodes often take turns instead of sharing a round.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -24,7 +25,7 @@ use crate::raft::RaftError;
 use crate::raft::handle::RaftHandle;
 use crate::raft::types::{Command, RaftResponse};
 
-const MAX_WAIT: Duration = Duration::from_millis(4);
+const MAX_WAIT: Duration = Duration::from_millis(8);
 /// The resolution of timers.
 const MIN_WAIT: Duration = Duration::from_millis(1);
 /// A longer entry is worth a round of its own.
@@ -76,7 +77,7 @@ impl Traffic {
         {
             self.overlapped_at = Some(now);
         }
-        let wait = (self.commit_time / 2).min(MAX_WAIT);
+        let wait = (self.commit_time * 3 / 4).min(MAX_WAIT);
         (now.since(self.overlapped_at?) < BUSY_FOR && wait >= MIN_WAIT).then_some(wait)
     }
 }
@@ -179,7 +180,7 @@ mod tests {
                 [None, None, Some(MAX_WAIT)]
             );
             assert_eq!(traffic.begin(2, now + BUSY_FOR), None);
-            for (commit_time, wait) in [(ms(4), Some(ms(2))), (ms(1), None)] {
+            for (commit_time, wait) in [(ms(4), Some(ms(3))), (ms(1), None)] {
                 traffic.commit_time = commit_time;
                 assert_eq!(traffic.begin(2, now), wait);
             }

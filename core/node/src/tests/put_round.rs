@@ -1,6 +1,8 @@
 //! Concurrent puts in a cluster, which are committed in rounds. Times are simulated.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +11,7 @@ use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_base::types::Bucket;
 use minikv_proto::peer::{self, message::Content, peer_request};
-use minikv_sim::{Delivery, OpKind, Poller, run};
+use minikv_sim::{Delivery, Latency, OpKind, Poller, run};
 use prost::Message;
 
 use super::cluster::Nodes;
@@ -50,6 +52,16 @@ async fn write(nodes: &Nodes, bucket: &Bucket, clients: u8, count: u8, len: usiz
     applied() - before
 }
 
+fn append_in(message: &Bytes) -> Option<peer::Append> {
+    match peer::Message::decode(message.clone()).unwrap().content? {
+        Content::Request(peer::PeerRequest {
+            what: Some(peer_request::What::Append(append)),
+            ..
+        }) => Some(append),
+        _ => None,
+    }
+}
+
 #[test]
 fn clients_that_wait_for_their_responses_form_one_round() {
     run(1, async {
@@ -57,6 +69,42 @@ fn clients_that_wait_for_their_responses_form_one_round() {
         // With two data groups, ten rounds take 20 entries. The first puts are not in a round.
         let entries = write(&nodes, &bucket, 16, 10, 10).await;
         assert!(entries < 40, "{entries}");
+    });
+}
+
+#[test]
+fn busy_nodes_share_appends_instead_of_taking_turns() {
+    run(6, async {
+        let (nodes, bucket) = &start(6).await;
+        write(nodes, bucket, 16, 1, 10).await;
+        let latency = Latency {
+            sync: (Duration::from_micros(2_000), Duration::from_micros(2_666)),
+            ..Latency::default()
+        };
+        nodes
+            .disks
+            .iter()
+            .for_each(|disk| disk.set_latency(latency));
+        let appends = Arc::new(AtomicUsize::new(0));
+        let counted = appends.clone();
+        nodes.net.tap(move |sent| {
+            if append_in(sent.message).is_some_and(|append| !append.entries.is_empty()) {
+                counted.fetch_add(1, Ordering::Relaxed);
+            }
+            Delivery::Normal
+        });
+        join_all((0..48).map(|client| async move {
+            let (node, key) = (1 + client % 3, client.to_string());
+            clock::sleep(Duration::from_millis(3 * node)).await;
+            for _ in 0..30 {
+                put(&nodes.node(node).kv(), bucket, &key, "value".into()).await;
+                clock::sleep(Duration::from_micros(1_650)).await;
+            }
+        }))
+        .await;
+        // Thirty rounds of two groups with two followers take 120 appends, or twice that in turns.
+        let appends = appends.load(Ordering::Relaxed);
+        assert!(appends < 180, "{appends}");
     });
 }
 
@@ -104,15 +152,10 @@ fn follower_serves_a_read_without_a_message_that_carries_the_commit_index() {
         let (nodes, bucket) = start(3).await;
         write(&nodes, &bucket, 1, 1, 1).await;
         clock::sleep(Duration::from_millis(100)).await;
-        nodes.net.tap(
-            |sent| match peer::Message::decode(sent.message.clone()).unwrap().content {
-                Some(Content::Request(peer::PeerRequest {
-                    what: Some(peer_request::What::Append(append)),
-                    ..
-                })) if append.entries.is_empty() => Delivery::Held,
-                _ => Delivery::Normal,
-            },
-        );
+        nodes.net.tap(|sent| match append_in(sent.message) {
+            Some(append) if append.entries.is_empty() => Delivery::Held,
+            _ => Delivery::Normal,
+        });
         put(&nodes.node(1).kv(), &bucket, "0", "new".into()).await;
         let (second, third, began) = (nodes.node(2).kv(), nodes.node(3).kv(), clock::now());
         let values = join(get(&second, &bucket, "0"), get(&third, &bucket, "0")).await;
