@@ -4,6 +4,7 @@
 
 Run `cargo build --release -p minikv -p s3load` first. The drives are directories in MINIKV_BENCH_DIR or a temporary directory,
 which needs five times N GiB, or 15 GiB for `downloads`. The sections `writes`, `ingest` and `small` mount loop devices, and therefore need root.
+The section `uploads` needs boto3.
 """
 
 import argparse
@@ -13,6 +14,7 @@ import random
 import shutil
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.request
@@ -20,6 +22,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -84,11 +87,11 @@ class Server(launcher.Server):
         self.load(f"--op put --size {size_mib}MiB --concurrency 8 --count {count} --prefix {size_mib}/")
         return count
 
-    def wait_until_idle(self) -> None:
+    def wait_until_idle(self, seconds: float = 2) -> None:
         def is_idle() -> bool:
             before = cpu_seconds(self.pid)
-            time.sleep(2)
-            return cpu_seconds(self.pid) - before < 0.1
+            time.sleep(seconds)
+            return cpu_seconds(self.pid) - before < seconds / 20
 
         until("the server is idle", is_idle)
 
@@ -334,7 +337,7 @@ def writes(options: Options) -> None:
     """Four clients upload to six loop devices, which also hold minikv's data directory. Includes background work."""
     print("| Uploads | Server | Bytes written per byte | Flushes per 8 MiB | CPU-s/GB | MB/s |\n|---|---|---|---|---|---|")
     count = options.mib // 256
-    for uploads, operation in ("Parts of 8 MiB", "multipart"), ("PUTs of 256 MiB", "put"):
+    for title, operation in ("Parts of 8 MiB", "multipart"), ("PUTs of 256 MiB", "put"):
         for name in ["minikv", *(["MinIO"] if options.minio else [])]:
             with directory(options) as home, ExitStack() as stack:
                 devices = [stack.enter_context(loop_device(home / f"d{number}", options.mib // 3 + 4096)) for number in range(1, DRIVES + 1)]
@@ -350,7 +353,49 @@ def writes(options: Options) -> None:
                 written, flushes = device_totals(devices)
                 cells = [f"{(written - bytes_before) / uploaded:.2f}", f"{(flushes - flushes_before) / (32 * count):.1f}"]
                 cells += [f"{(cpu_seconds(server.pid) - cpu_before) / uploaded * 1e9:.2f}", f"{uploaded / 1e6 / seconds:.0f}"]
-                print(f"| {uploads} | {name} | {' | '.join(cells)} |", flush=True)
+                print(f"| {title} | {name} | {' | '.join(cells)} |", flush=True)
+
+
+def boto3_uploads(server: Server, file: Path, method: str, clients: int, count: int) -> tuple[float, float]:
+    """Uploads the file `count` times from client processes, and deletes the objects. Returns the CPU-s/GB and the MB/s."""
+    keys, before = [f"object-{number}" for number in range(count)], cpu_seconds(server.pid)
+    line = [sys.executable, "-m", "shared.boto3_upload", str(server.port), BUCKET, str(file), method]
+    start = partial(subprocess.Popen, cwd=Path(__file__).parent, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    processes = [start([*line, *keys[client::clients]]) for client in range(clients)]
+    for process in processes:
+        if not (process.stdout and process.stdout.readline()):
+            raise BenchError("boto3 did not start")
+    with ThreadPoolExecutor(clients) as threads:
+        moments = [float(moment) for output, _ in threads.map(subprocess.Popen.communicate, processes) for moment in output.split()]
+    if any(process.returncode for process in processes):
+        raise BenchError("an upload failed")
+    server.wait_until_idle(0.5)
+    cost, gb = cpu_seconds(server.pid) - before, count * file.stat().st_size / 1e9
+    for key in keys:
+        Connection(server.port).call("DELETE", f"/{BUCKET}/{key}", expected=(204,))
+    server.wait_until_idle(0.5)
+    return cost / gb, 1000 * gb / (max(moments) - min(moments))
+
+
+def uploads(options: Options) -> None:
+    """CPU-s/GB with boto3's defaults, which sign the payload, and in parentheses MB/s. The servers take turns with 1 GiB each."""
+    with ExitStack() as stack:
+        servers = {"minikv": stack.enter_context(minikv(stack.enter_context(directory(options)), is_mirrored=True))}
+        if options.minio:
+            servers["MinIO"] = stack.enter_context(minio(options.minio, stack.enter_context(directory(options))))
+        file = stack.enter_context(directory(options)) / "object"
+        file.write_bytes(random.Random(1).randbytes(64 * MIB) * 4)
+        for server in servers.values():
+            Connection(server.port).call("PUT", f"/{BUCKET}")
+            boto3_uploads(server, file, "upload_file", clients=1, count=1)
+        columns = ["Upload", "Clients", *servers, *(["Ratio"] if options.minio else [])]
+        print(f"| {' | '.join(columns)} |\n{'|---' * len(columns)}|")
+        parts, put = ("Parts of 8 MiB", "upload_file"), ("PUT of 256 MiB", "put_object")
+        for (title, method), clients in [(parts, 1), (parts, 4), (put, 1), (put, 2), (put, 4)]:
+            turns = [[boto3_uploads(server, file, method, clients, count=4) for server in servers.values()] for _ in range(options.mib // 1024)]
+            medians = [[statistics.median(figures) for figures in zip(*runs, strict=True)] for runs in zip(*turns, strict=True)]
+            cells = [f"{cost:.2f} ({rate:.0f})" for cost, rate in medians] + [f"{medians[0][0] / cost:.2f}" for cost, _ in medians[1:]]
+            print(f"| {title} | {clients} | {' | '.join(cells)} |", flush=True)
 
 
 def crowd(options: Options) -> None:
@@ -438,7 +483,7 @@ def idle(options: Options) -> None:
 
 
 SECTIONS: dict[str, Callable[[Options], None]] = {
-    section.__name__: section for section in (space, cpu, writes, downloads, crowd, network, ingest, small, rebuild, idle)
+    section.__name__: section for section in (space, cpu, writes, uploads, downloads, crowd, network, ingest, small, rebuild, idle)
 }
 
 
