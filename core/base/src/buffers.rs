@@ -1,6 +1,9 @@
 //! Large buffers that are reused, because allocating and zeroing a MiB costs more than verifying it.
 //!
 //! A buffer starts with the bytes of an earlier use. Its user must overwrite or truncate all of them.
+//!
+//! Always true: a pool's buffer of whole pages begins at a page boundary, whatever the allocator does.
+//! Otherwise direct I/O would have to copy it.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -10,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::env::memory;
 
+const PAGE: usize = 4096;
 /// Space for the other fields of a message that carries a frame.
 const MESSAGE_OVERHEAD: usize = 1 << 10;
 
@@ -42,6 +46,8 @@ pub struct BufferPool {
 
 pub struct Buffer {
     memory: Vec<u8>,
+    /// Where the buffer begins in `memory`.
+    start: usize,
     len: usize,
     /// The pool that this buffer returns to when its last reader drops it.
     home: Option<&'static BufferPool>,
@@ -58,14 +64,20 @@ impl BufferPool {
 
     /// A buffer that is much shorter than those of the pool is allocated separately.
     pub fn take(&'static self, len: usize) -> Buffer {
-        if !(self.len / 2..=self.len).contains(&len) {
+        let is_pooled = (self.len / 2..=self.len).contains(&len);
+        let memory = if is_pooled {
+            let spare = self.spare.lock().pop();
+            spare.unwrap_or_else(|| vec![0; self.len + PAGE])
+        } else if len.is_multiple_of(PAGE) {
+            vec![0; len + PAGE]
+        } else {
             return Buffer::from(vec![0; len]);
-        }
-        let spare = self.spare.lock().pop();
+        };
         Buffer {
-            memory: spare.unwrap_or_else(|| vec![0; self.len]),
+            start: memory.as_ptr().addr().wrapping_neg() % PAGE,
+            memory,
             len,
-            home: Some(self),
+            home: is_pooled.then_some(self),
         }
     }
 
@@ -107,6 +119,7 @@ impl From<Vec<u8>> for Buffer {
         Buffer {
             len: memory.len(),
             memory,
+            start: 0,
             home: None,
         }
     }
@@ -122,13 +135,13 @@ impl Deref for Buffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.memory[..self.len]
+        &self.memory[self.start..][..self.len]
     }
 }
 
 impl DerefMut for Buffer {
     fn deref_mut(&mut self) -> &mut [u8] {
-        &mut self.memory[..self.len]
+        &mut self.memory[self.start..][..self.len]
     }
 }
 
@@ -168,5 +181,17 @@ mod tests {
         let short = read(3, 2);
         assert_eq!(short.as_ptr(), freed);
         assert_eq!([&kept[..], &short[..]], [[1, 1], [3, 3]]);
+    }
+
+    #[test]
+    fn buffers_of_whole_pages_need_no_copy_for_direct_io() {
+        static POOL: BufferPool = BufferPool::new(16 * PAGE, 2);
+        for pages in [1, 2, 7, 8, 16, 16, 17] {
+            let buffers = [(); 3].map(|()| Bytes::from(POOL.take(pages * PAGE)));
+            for buffer in buffers {
+                assert_eq!(buffer.len(), pages * PAGE);
+                assert_eq!(buffer.as_ptr().addr() % PAGE, 0, "{pages} pages");
+            }
+        }
     }
 }

@@ -41,13 +41,18 @@ static SPARE: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 fn with_buffer<T>(transfer: impl FnOnce(&mut [u8]) -> T) -> T {
     let spare = SPARE.lock().pop();
     let mut memory = spare.unwrap_or_else(|| vec![0; BUFFER + BLOCK]);
-    let skip = memory.as_ptr().addr().wrapping_neg() % BLOCK;
-    let result = transfer(&mut memory[skip..skip + BUFFER]);
+    let result = transfer(aligned(&mut memory));
     let mut spare = SPARE.lock();
     if spare.len() < crate::env::memory::scaled(MAX_SPARE).max(2) {
         spare.push(memory);
     }
     result
+}
+
+/// The aligned part of `memory`, which is one block shorter.
+fn aligned(memory: &mut [u8]) -> &mut [u8] {
+    let (skip, len) = (memory.as_ptr().addr().wrapping_neg() % BLOCK, memory.len());
+    &mut memory[skip..skip + len - BLOCK]
 }
 
 fn is_aligned(bytes: &[u8]) -> bool {
@@ -161,6 +166,10 @@ pub(super) fn read(file: &fs::File, buf: &mut [u8], at: u64) -> io::Result<Optio
     };
     if at.is_multiple_of(BLOCK as u64) && is_aligned(buf) {
         return read_blocks(&direct, buf, at);
+    }
+    // Each upload probes its drives at once, which would exhaust the spare buffers.
+    if buf.len() <= BLOCK {
+        return read_through(aligned(&mut [0; 3 * BLOCK]), &direct, buf, at);
     }
     with_buffer(|buffer| {
         let mut done = 0;
