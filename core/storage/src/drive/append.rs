@@ -334,7 +334,7 @@ impl DriveState {
         let path = piece.name.path(&self.path);
         let file = match self.disk.open(&path, Open::ReadWrite) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                self.probe()?;
+                self.require_label()?;
                 if piece.start > 0 {
                     self.suspect(piece.name);
                     return Err(rejected("the file is missing"));
@@ -409,7 +409,7 @@ impl DriveState {
         file.sync_data().await.map_err(failed)?;
         self.fsyncs.note(began.elapsed());
         // The disk may have been unmounted or wiped in the meantime.
-        self.probe()?;
+        self.require_label()?;
         if file.is_deleted() {
             return Err(rejected("the file was deleted"));
         }

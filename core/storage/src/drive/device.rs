@@ -410,39 +410,46 @@ fn unreadable(error: &io::Error) -> DriveError {
 }
 
 impl DriveState {
-    /// Checks that the path still holds this drive, and measures its free space.
+    /// Like `require_label`, and also looks up what holds the path, which reads several files of sysfs.
     pub(super) fn probe(&self) -> Result<(), DriveError> {
+        self.require_label()?;
+        let failed = |error| self.probe_failed(unreadable(&error).to_string());
+        let device = self.disk.device(&self.path).map_err(failed)?;
+        *self.backing.lock() = self.disk.backing(&self.path).map_err(failed)?;
+        self.health.lock().device = device;
+        Ok(())
+    }
+
+    /// Checks that the path still holds this drive, and measures its free space.
+    pub(super) fn require_label(&self) -> Result<(), DriveError> {
         let (disk, path) = (&*self.disk, &self.path);
         let probed = label::inspect(disk, path).and_then(|contents| {
             if let Ok(file) = disk.open(&path.join(label::LABEL), Open::Read) {
                 // The page cache can outlive the device.
                 file.read_uncached_at(&mut [0], 0)?;
             }
-            Ok((
-                contents,
-                disk.space(path)?,
-                disk.device(path)?,
-                disk.backing(path)?,
-            ))
+            Ok((contents, disk.space(path)?))
         });
         let mut health = self.health.lock();
         let why = match probed {
-            Ok((DriveContents::Labeled(found), space, device, backing))
+            Ok((DriveContents::Labeled(found), space))
                 if Some(DriveId(found.drive)) == health.id =>
             {
                 (health.capacity, health.free) = (space.capacity, space.free);
-                health.device = device;
-                *self.backing.lock() = backing;
                 return Ok(());
             }
-            Ok((DriveContents::Labeled(_), ..)) => "it now holds a different drive".to_owned(),
-            Ok((DriveContents::Unusable(what), ..)) => what,
-            Ok((DriveContents::Empty, ..)) => "the directory is empty".to_owned(),
+            Ok((DriveContents::Labeled(_), _)) => "it now holds a different drive".to_owned(),
+            Ok((DriveContents::Unusable(what), _)) => what,
+            Ok((DriveContents::Empty, _)) => "the directory is empty".to_owned(),
             Err(error) => unreadable(&error).to_string(),
         };
-        health.errors += 1;
         drop(health);
-        Err(self.take_offline(why))
+        Err(self.probe_failed(why))
+    }
+
+    fn probe_failed(&self, why: String) -> DriveError {
+        self.health.lock().errors += 1;
+        self.take_offline(why)
     }
 
     fn take_offline(&self, why: String) -> DriveError {

@@ -11,7 +11,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::task;
-use tokio::sync::{Mutex, mpsc, oneshot};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 const MAX_QUEUED: usize = 128;
 
@@ -19,21 +20,36 @@ type Work = BoxFuture<'static, ()>;
 
 #[derive(Clone)]
 pub(super) struct IoQueue {
-    sender: mpsc::Sender<Work>,
+    sender: Arc<WorkSender>,
     /// When each thread began its current work.
-    busy_since: Arc<parking_lot::Mutex<Vec<Option<Instant>>>>,
+    busy_since: Arc<Mutex<Vec<Option<Instant>>>>,
+}
+
+struct WorkSender {
+    queue: mpsc::Sender<Work>,
+    /// One permit for each piece of work, so that it wakes only one thread.
+    queued: Arc<Semaphore>,
+}
+
+impl Drop for WorkSender {
+    fn drop(&mut self) {
+        self.queued.close();
+    }
 }
 
 impl IoQueue {
     pub(super) fn new(name: &str, threads: usize) -> IoQueue {
-        let (sender, receiver) = mpsc::channel::<Work>(MAX_QUEUED);
+        let (queue, receiver) = mpsc::channel::<Work>(MAX_QUEUED);
+        let queued = Arc::new(Semaphore::new(0));
         let receiver = Arc::new(Mutex::new(receiver));
-        let busy_since = Arc::new(parking_lot::Mutex::new(vec![None; threads]));
+        let busy_since = Arc::new(Mutex::new(vec![None; threads]));
         for thread in 0..threads {
             let (receiver, busy_since) = (receiver.clone(), busy_since.clone());
+            let queued = queued.clone();
             task::spawn_thread(name, async move {
-                loop {
-                    let Some(work) = receiver.lock().await.recv().await else {
+                while let Ok(permit) = queued.acquire().await {
+                    permit.forget();
+                    let Ok(work) = receiver.lock().try_recv() else {
                         return;
                     };
                     busy_since.lock()[thread] = Some(clock::now());
@@ -42,6 +58,7 @@ impl IoQueue {
                 }
             });
         }
+        let sender = Arc::new(WorkSender { queue, queued });
         IoQueue { sender, busy_since }
     }
 
@@ -75,7 +92,8 @@ impl IoQueue {
             }
         });
         let finished = async {
-            self.sender.send(work).await.ok()?;
+            self.sender.queue.send(work).await.ok()?;
+            self.sender.queued.add_permits(1);
             result.await.ok()
         };
         minikv_base::planted!("drive-io-without-deadline" => return finished.await);

@@ -439,7 +439,7 @@ impl DriveState {
 
     /// An empty listing is believed only if the drive is still there.
     fn listing<T>(&self, listed: io::Result<Vec<T>>) -> Result<Vec<T>, DriveError> {
-        self.probe()?;
+        self.require_label()?;
         match listed {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 self.health.lock().errors += 1;
