@@ -31,6 +31,8 @@ pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 const RATE_WINDOW: Duration = Duration::from_secs(30);
 /// A request lends its slot after this long without data.
 const LEND_DELAY: Duration = Duration::from_millis(50);
+/// After this many bytes, the connection is polled eagerly.
+const LONG_BODY: u64 = 256 << 10;
 
 /// The body of a request. It fails when the client sends it too slowly.
 pub struct ClientBody<B: Body = Incoming> {
@@ -102,7 +104,9 @@ impl<B: Body> ClientBody<B> {
     /// Counts the bytes of a frame, and begins a new window when this one has enough.
     fn arrived(&mut self, bytes: u64) {
         self.window_bytes += bytes;
-        self.received.fetch_add(bytes, Ordering::Relaxed);
+        if self.received.fetch_add(bytes, Ordering::Relaxed) + bytes > LONG_BODY {
+            self.activity.body_is_long();
+        }
         if let Some(since) = self.waiting_since.take() {
             steps::waited(WaitStep::Receive, since);
             self.waited += since.elapsed();
@@ -329,5 +333,18 @@ mod tests {
             let (came, after) = received(client((0..1000).map(|_| (2, 1))), 1 << 20).await;
             assert!(came < 20 && after.is_some(), "{came} bytes");
         });
+    }
+
+    #[tokio::test]
+    async fn connection_is_polled_eagerly_only_during_a_request_with_a_long_body() {
+        let activity = Activity::new();
+        let request = activity.begin_request();
+        let mut body = ClientBody::new(client([(0, 200 << 10); 2]), 1, activity.clone());
+        for is_long in [false, true] {
+            body.frame().await.unwrap().unwrap();
+            assert_eq!(activity.has_long_body(), is_long);
+        }
+        drop(request);
+        assert!(!activity.has_long_body());
     }
 }

@@ -40,6 +40,7 @@ use super::body::{BodyError, ClientBody, GuardedBody};
 use super::boxed_handler::BoxedHandler;
 use super::connection_rejection::{ResponsesOnly, to_bad_head};
 use super::connection_slots::ConnectionSlots;
+use super::eager_poll::poll_eagerly;
 use super::http2;
 use super::shutdown::{Phase, Stop};
 use super::socket::Socket;
@@ -222,7 +223,16 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     loop {
         let event = {
             let (stopped, check) = (stop.reached(next_phase), check.tick());
-            match race(Pin::new(&mut connection), race(stopped, check)).await {
+            let serving = std::future::poll_fn(|cx| {
+                let mut poll = |cx: &mut Context<'_>| Pin::new(&mut connection).poll(cx);
+                if activity.has_long_body() {
+                    poll_eagerly(cx, &mut poll)
+                } else {
+                    poll(cx)
+                }
+            });
+            let served = race(serving, race(stopped, check)).await;
+            match served {
                 Either::Left(Err(cause))
                     if cause.is_parse_too_large()
                         && !takes_many_headers

@@ -10,6 +10,7 @@ pub mod connection;
 mod connection_rejection;
 pub mod connection_slots;
 mod dual_stack;
+mod eager_poll;
 pub mod endpoint;
 mod forwarded;
 mod http2;

@@ -31,6 +31,8 @@ pub struct Activity {
     unread_body: AtomicBool,
     /// A request was dispatched, and its response has not been fully sent.
     owes_answer: AtomicBool,
+    /// The running request has sent many pieces of its body.
+    long_body: AtomicBool,
 }
 
 /// Which timeout of a connection has expired.
@@ -50,6 +52,7 @@ impl Activity {
             head_since: AtomicU64::new(0),
             unread_body: AtomicBool::new(false),
             owes_answer: AtomicBool::new(false),
+            long_body: AtomicBool::new(false),
         })
     }
 
@@ -84,7 +87,16 @@ impl Activity {
     fn request_ended_at(&self, now: u64) {
         self.idle_since.store(now, Ordering::Relaxed);
         self.head_since.store(0, Ordering::Relaxed);
+        self.long_body.store(false, Ordering::Relaxed);
         self.requests.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn body_is_long(&self) {
+        self.long_body.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_long_body(&self) -> bool {
+        self.long_body.load(Ordering::Relaxed)
     }
 
     /// Called when the response was sent before the request body was read, so the client is still
