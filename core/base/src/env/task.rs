@@ -197,12 +197,7 @@ where
         return work();
     };
     // Boxed, so that tokio's task code is compiled once for each output type.
-    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "the one place that hands out blocking work"
-    )]
-    let handle = runtime.spawn_blocking(|| super::descriptors::allow_waiting(work));
+    let handle = start_blocking(&runtime, Box::new(work));
     match handle.await {
         Ok(output) => output,
         Err(error) => match error.try_into_panic() {
@@ -211,6 +206,27 @@ where
             Err(_) => futures::future::pending().await,
         },
     }
+}
+
+/// Like `blocking`, but starts at once, and returns a panic from the handle.
+#[track_caller]
+pub fn spawn_blocking<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
+    if sim::active() {
+        return spawn_simulated(Box::pin(async { work() }));
+    }
+    let runtime = tokio::runtime::Handle::current();
+    JoinHandle(Kind::Tokio(start_blocking(&runtime, work)))
+}
+
+fn start_blocking<T: Send + 'static>(
+    runtime: &tokio::runtime::Handle,
+    work: Box<dyn FnOnce() -> T + Send>,
+) -> tokio::task::JoinHandle<T> {
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the one place that hands out blocking work"
+    )]
+    runtime.spawn_blocking(|| super::descriptors::allow_waiting(work))
 }
 
 /// Runs `work`, which may block, on this thread. Its other tasks move to another one meanwhile.

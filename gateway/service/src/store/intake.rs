@@ -14,7 +14,8 @@
 //! * a body becomes content only if it has its declared length and every checksum matches.
 //!   Otherwise the stage is abandoned and nothing remains;
 //! * at most two frames of a body are in memory (one being hashed and written, one being gathered),
-//!   plus a third of encoded bytes if the body is encrypted or compressed;
+//!   plus a third of encoded bytes if the body is encrypted or compressed. Frames that wait for their
+//!   MD5 come from a budget that all bodies share (`md5_stream`);
 //! * digests and declared lengths refer to the plain bytes;
 //! * there is at most one hashing thread per core. Large bodies are not hashed on the socket's
 //!   thread, because MD5 takes 1.5 ms per MiB and would block that thread's other connections.

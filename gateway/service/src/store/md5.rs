@@ -106,7 +106,7 @@ impl Hashers {
     pub fn new(cores: usize) -> Hashers {
         Hashers {
             turns: Arc::new(Semaphore::new(cores)),
-            frames: Arc::default(),
+            frames: Arc::new(Mutex::new(FrameQueues::new(cores))),
             small: Arc::default(),
             last_small: Mutex::default(),
         }
@@ -117,6 +117,12 @@ impl Hashers {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> task::JoinHandle<T> {
+        if let Ok(turn) = self.turns.clone().try_acquire_owned() {
+            return task::spawn_blocking(Box::new(move || {
+                let _turn = turn;
+                work()
+            }));
+        }
         let turns = self.turns.clone();
         task::spawn(async move {
             // The semaphore is never closed.

@@ -9,7 +9,8 @@
 //! Always true:
 //! * no upload waits for a batch to fill. An MD5 is computed as soon as it is needed, alone if
 //!   nothing else is queued;
-//! * while few uploads are running, a frame is hashed immediately, in parallel with its write;
+//! * while few uploads are running, a frame is hashed immediately, in parallel with its write. One
+//!   thread then works through the upload's queue;
 //! * an upload that ends leaves nothing queued, and does not discard another upload's result.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -31,23 +32,58 @@ use super::md5::{Hashers, LANES};
 /// With fewer large uploads than this, hashing in parallel with the write is faster than batching
 /// frames into SIMD lanes.
 const MANY_UPLOADS: usize = 4;
-/// Frames are still batched for this long after there were `MANY_UPLOADS`. In a cluster, an upload
+/// Lanes slow each stream down but save CPU time, so bulk uploads share them as soon as there is one for
+/// each core. Such an upload has sent more than this many frames, and still sends them at this interval.
+const BULK_FRAMES: u32 = 8;
+const BULK_INTERVAL: Duration = Duration::from_millis(20);
+/// After this many frames of one upload, other jobs get the thread's turn.
+const FRAMES_PER_TURN: usize = 8;
+/// Frames are still batched for this long after there were that many uploads. In a cluster, an upload
 /// spends most of its time opening and claiming its stage, and is not counted then.
 const BUSY_FOR: Duration = Duration::from_secs(1);
 /// The frames that all uploads together may queue. Each may queue at least one.
 const QUEUED_FRAMES: usize = 32;
 
 /// The frames that wait to be hashed.
-#[derive(Default)]
 pub(super) struct FrameQueues {
+    cores: usize,
     uploads: BTreeMap<u64, FrameQueue>,
     next_id: u64,
+    /// Set while frames are batched.
     last_busy: Option<Instant>,
+}
+
+impl FrameQueues {
+    pub fn new(cores: usize) -> FrameQueues {
+        FrameQueues {
+            cores,
+            uploads: BTreeMap::new(),
+            next_id: 0,
+            last_busy: None,
+        }
+    }
+
+    /// Decides whether frames are batched, and returns how many an upload may queue.
+    fn plan(&mut self) -> usize {
+        let uploads = self.uploads.len();
+        let bulk = self.uploads.values().filter(|queue| queue.is_bulk());
+        if uploads >= MANY_UPLOADS || bulk.count() >= self.cores.max(2) {
+            self.last_busy = Some(clock::now());
+        }
+        self.last_busy.take_if(|at| at.elapsed() >= BUSY_FOR);
+        (memory::scaled(QUEUED_FRAMES) / uploads.max(MANY_UPLOADS)).max(1)
+    }
 }
 
 struct FrameQueue {
     progress: Progress,
     frames: VecDeque<Bytes>,
+    /// The number of frames so far.
+    added: u32,
+    began: Instant,
+    last_added: Instant,
+    /// A job has been spawned for this queue, and has not started yet.
+    is_scheduled: bool,
     advanced: Arc<Notify>,
 }
 
@@ -60,6 +96,12 @@ enum Progress {
 }
 
 impl FrameQueue {
+    fn is_bulk(&self) -> bool {
+        self.added > BULK_FRAMES
+            && self.began.elapsed() < BULK_INTERVAL * self.added
+            && self.last_added.elapsed() < BULK_INTERVAL * BULK_FRAMES
+    }
+
     fn take_frame(&mut self) -> Option<(Md5State, Bytes)> {
         let Progress::Idle(state) = self.progress else {
             return None;
@@ -86,8 +128,9 @@ impl Drop for HashingGuard<'_> {
     }
 }
 
-/// Hashes the next frame of this upload, and of others. Does nothing if another thread has taken it.
-fn hash(queues: &Mutex<FrameQueues>, id: u64) {
+/// Hashes the next frame of this upload, and of others if frames are batched. Does nothing if another
+/// thread has taken it. Returns whether to continue with the upload's next frame.
+fn hash(queues: &Mutex<FrameQueues>, id: u64) -> bool {
     let lane = |id: u64, queue: &mut FrameQueue| {
         let ((state, bytes), outcome) = (queue.take_frame()?, Progress::Failed);
         let owner = HashingGuard {
@@ -101,19 +144,29 @@ fn hash(queues: &Mutex<FrameQueues>, id: u64) {
             owner,
         })
     };
-    let lanes = {
-        let uploads = &mut queues.lock().uploads;
+    let (lanes, is_batched) = {
+        let mut locked = queues.lock();
+        let (is_batched, uploads) = (locked.last_busy.is_some(), &mut locked.uploads);
         let Some(own) = uploads.get_mut(&id).and_then(|queue| lane(id, queue)) else {
-            return;
+            return false;
         };
         let others = uploads
             .iter_mut()
             .filter_map(|(id, queue)| lane(*id, queue));
-        others.take(LANES - 1).chain([own]).collect()
+        let others = others.take(if is_batched { LANES - 1 } else { 0 });
+        (others.chain([own]).collect(), is_batched)
     };
     hash_together(lanes, |mut guard, state| {
         guard.outcome = Progress::Idle(state);
     });
+    !is_batched
+}
+
+/// Returns the previous value.
+fn set_scheduled(queues: &Mutex<FrameQueues>, id: u64, is_scheduled: bool) -> bool {
+    let mut queues = queues.lock();
+    let queue = queues.uploads.get_mut(&id);
+    queue.is_some_and(|queue| std::mem::replace(&mut queue.is_scheduled, is_scheduled))
 }
 
 /// The MD5 of one large body.
@@ -131,6 +184,10 @@ impl Md5Stream {
         let queue = FrameQueue {
             progress: Progress::Idle(Md5State::new()),
             frames: VecDeque::new(),
+            added: 0,
+            began: clock::now(),
+            last_added: clock::now(),
+            is_scheduled: false,
             advanced: advanced.clone(),
         };
         queues.uploads.insert(id, queue);
@@ -143,12 +200,16 @@ impl Md5Stream {
 
     /// Queues a frame for hashing, after waiting for space in the queue.
     pub async fn add(&mut self, frame: Bytes) -> Result<(), KvError> {
-        let limit = self.queue_limit();
-        self.hash_all_but(limit.unwrap_or(1) - 1).await?;
-        if let Some(queue) = self.hashers.frames.lock().uploads.get_mut(&self.id) {
-            queue.frames.push_back(frame);
-        }
-        if limit.is_none() {
+        let limit = self.hashers.frames.lock().plan();
+        self.hash_all_but(limit - 1).await?;
+        let mut queues = self.hashers.frames.lock();
+        let is_batched = queues.last_busy.is_some();
+        let queue = queues.uploads.get_mut(&self.id).ok_or_else(thread_exited)?;
+        queue.frames.push_back(frame);
+        (queue.added, queue.last_added) = (queue.added + 1, clock::now());
+        let is_idle = matches!(queue.progress, Progress::Idle(_));
+        drop(queues);
+        if is_idle && !is_batched {
             self.begin();
         }
         Ok(())
@@ -162,17 +223,6 @@ impl Md5Stream {
     /// The state after all frames added so far.
     pub async fn so_far(&mut self) -> Result<Md5State, KvError> {
         self.hash_all_but(0).await?.ok_or_else(thread_exited)
-    }
-
-    /// `None` if there are too few uploads to batch their frames.
-    fn queue_limit(&self) -> Option<usize> {
-        let mut queues = self.hashers.frames.lock();
-        let uploads = queues.uploads.len();
-        if uploads >= MANY_UPLOADS {
-            queues.last_busy = Some(clock::now());
-        }
-        let is_busy = queues.last_busy.is_some_and(|at| at.elapsed() < BUSY_FOR);
-        is_busy.then(|| (memory::scaled(QUEUED_FRAMES) / uploads.max(MANY_UPLOADS)).max(1))
     }
 
     /// Waits until at most `left` frames are not hashed. Returns the state, unless one is being hashed.
@@ -193,7 +243,17 @@ impl Md5Stream {
 
     fn begin(&self) {
         let (queues, id) = (self.hashers.frames.clone(), self.id);
-        self.hashers.spawn(move || hash(&queues, id));
+        if set_scheduled(&queues, id, true) {
+            return;
+        }
+        self.hashers.spawn(move || {
+            set_scheduled(&queues, id, false);
+            for _ in 0..FRAMES_PER_TURN {
+                if !hash(&queues, id) {
+                    break;
+                }
+            }
+        });
     }
 }
 
@@ -216,6 +276,9 @@ impl Drop for Md5Stream {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
+    use std::sync::mpsc;
+
+    use futures::FutureExt;
     use futures::future::join_all;
     use md5::{Digest, Md5};
 
@@ -265,6 +328,60 @@ mod tests {
         assert_eq!(queued(&hashers), QUEUED_FRAMES);
         uploads[0].so_far().await.unwrap();
         assert_eq!(queued(&hashers), 0);
+    }
+
+    #[tokio::test]
+    async fn lone_upload_does_not_wait_for_the_hash_of_each_frame() {
+        let (hashers, (release, released)) = (Arc::new(Hashers::new(1)), mpsc::channel::<()>());
+        hashers.spawn(move || released.recv());
+        let mut upload = Md5Stream::new(&hashers);
+        for frame in 0..8 {
+            upload.add(body(frame)).now_or_never().unwrap().unwrap();
+        }
+        assert!(upload.add(body(8)).now_or_never().is_none());
+        // This job gets its turn after those that hash.
+        let last = hashers.spawn(|| ());
+        drop(release);
+        last.await.unwrap();
+        assert_eq!(queued(&hashers), 0);
+    }
+
+    #[tokio::test]
+    async fn fast_upload_leaves_turns_for_other_jobs() {
+        let hashers = Arc::new(Hashers::new(1));
+        let upload = Md5Stream::new(&hashers);
+        for queue in hashers.frames.lock().uploads.values_mut() {
+            queue.frames.extend((0..20).map(body));
+        }
+        upload.begin();
+        hashers.spawn(|| ()).await.unwrap();
+        assert_eq!(queued(&hashers), 20 - FRAMES_PER_TURN);
+    }
+
+    #[test]
+    fn two_uploads_share_lanes_only_if_both_are_long_and_fast_and_cores_are_scarce() {
+        for (cores, frames, interval, stall, is_batched) in [
+            (2, 40, 1, 0, true),
+            (3, 40, 1, 0, false),
+            (2, 8, 1, 0, false),
+            (2, 40, 100, 0, false),
+            (2, 40, 1, 500, false),
+        ] {
+            minikv_sim::run(1, async move {
+                let hashers = Arc::new(Hashers::new(cores));
+                let mut first = Md5Stream::new(&hashers);
+                for frame in 0..frames {
+                    clock::sleep(Duration::from_millis(interval)).await;
+                    first.add(body(frame)).await.unwrap();
+                }
+                clock::sleep(Duration::from_millis(stall)).await;
+                let mut second = Md5Stream::new(&hashers);
+                for frame in 0..12 {
+                    second.add(body(frame)).await.unwrap();
+                }
+                assert_eq!(hashers.frames.lock().last_busy.is_some(), is_batched);
+            });
+        }
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,9 @@ use xxhash_rust::xxh64::Xxh64;
 use super::{Algorithm, Checksum, ChecksumError, Claims};
 
 pub enum RunningChecksum {
-    /// A CRC, with the length of its value in bytes.
+    /// `crc32fast` also has kernels for AVX2, which are twice as fast as those for SSE.
+    Crc32(crc32fast::Hasher),
+    /// Another CRC, with the length of its value in bytes.
     Crc(crc_fast::Digest, usize),
     Md5(Md5),
     Sha1(Sha1),
@@ -29,7 +31,7 @@ impl RunningChecksum {
     pub fn new(algorithm: Algorithm) -> RunningChecksum {
         let crc = |crc| RunningChecksum::Crc(crc_fast::Digest::new(crc), algorithm.value_len());
         match algorithm {
-            Algorithm::Crc32 => crc(CrcAlgorithm::Crc32IsoHdlc),
+            Algorithm::Crc32 => RunningChecksum::Crc32(crc32fast::Hasher::new()),
             Algorithm::Crc32c => crc(CrcAlgorithm::Crc32Iscsi),
             Algorithm::Crc64Nvme => crc(CrcAlgorithm::Crc64Nvme),
             Algorithm::Md5 => RunningChecksum::Md5(Md5::new()),
@@ -44,6 +46,7 @@ impl RunningChecksum {
 
     pub fn update(&mut self, bytes: &[u8]) {
         match self {
+            RunningChecksum::Crc32(digest) => digest.update(bytes),
             RunningChecksum::Crc(digest, _) => digest.update(bytes),
             RunningChecksum::Md5(digest) => digest.update(bytes),
             RunningChecksum::Sha1(digest) => digest.update(bytes),
@@ -59,6 +62,7 @@ impl RunningChecksum {
     /// Numbers are big-endian, as in S3.
     pub fn finish(self) -> Vec<u8> {
         match self {
+            RunningChecksum::Crc32(digest) => digest.finalize().to_be_bytes().to_vec(),
             RunningChecksum::Crc(digest, len) => {
                 digest.finalize().to_be_bytes()[8 - len..].to_vec()
             }
