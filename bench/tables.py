@@ -1,7 +1,7 @@
 """Prints the main tables of docs/reference/performance.md, and the machine that they were measured on.
 
 Run `cargo build --release -p minikv -p s3load` first. minikv is compared with those of `minio`, `garage`, `versitygw` and `etcd`
-that are in PATH. Needs root for loop devices, the grpcio package, 15 GiB of temporary space, and an otherwise idle machine.
+that are in PATH. Needs root for loop devices, the grpcio and boto3 packages, 15 GiB of temporary space, and an otherwise idle machine.
 """
 
 import argparse
@@ -65,6 +65,7 @@ def operations(*options: str) -> None:
 SECTIONS: dict[str, Callable[[], None]] = {
     "operations": operations,
     "large-objects": partial(run, "drives", *peer_options("minio"), "--gib=4", "writes"),
+    "uploads": partial(run, "drives", *peer_options("minio"), "--gib=3", "uploads"),
     "downloads": partial(run, "drives", *peer_options("minio"), "downloads"),
     "small-objects": partial(run, "drives", *peer_options("minio"), "--gib=1", "cpu"),
     "transfers": partial(run, "transfers", *peer_options("minio")),
