@@ -45,6 +45,7 @@ mod kv;
 mod lifecycle_kill;
 mod local_requests;
 mod lost_key_files;
+mod many_buckets;
 mod metering;
 mod names;
 mod notify;

@@ -6,6 +6,9 @@
 //! ```
 //! The server keeps no state between steps. A purge that starts again finds what is left.
 //!
+//! A *round* advances several buckets at once, so that their entries share fsyncs. They divide one page
+//! between them. Rounds take more buckets while these fit into their share, and fewer otherwise.
+//!
 //! Always true:
 //! * before each page is deleted, a linearizable read shows that the tenant has the confirmed ID and
 //!   is still suspended;
@@ -19,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use minikv_base::env::clock;
 use minikv_base::env::task::{Outputs, read_ahead};
 use minikv_cluster::kv::snapshots::SnapshotError;
@@ -48,6 +51,7 @@ use crate::tenancy::tenant::own_name;
 
 /// No page is started after this time.
 const STEP_TIME: Duration = Duration::from_secs(2);
+const MAX_BUCKETS_PER_ROUND: usize = 64;
 const MAX_NAMED_BUCKETS: usize = 20;
 const MAX_NAMED_KEYS: usize = 5;
 
@@ -137,6 +141,9 @@ struct PurgePosition {
     /// Whether a finished bucket remains.
     has_locked_bucket: bool,
     within: Option<BucketPosition>,
+    /// The number of buckets in the next round, before its limits are applied.
+    #[serde(default)]
+    width: usize,
 }
 
 /// The last listed version of a bucket.
@@ -250,8 +257,7 @@ fn purge_for<'a>(
         };
         let (identities, departing) = (ctx.identities(), purge.departing);
         let id = identities.deny_reads(departing).await?;
-        while let Some(bucket) = purge.next_bucket(id).await? {
-            purge.advance(&bucket).await?;
+        while purge.run_round(id).await? {
             if clock::now() >= deadline {
                 return Ok(purge.pause());
             }
@@ -284,29 +290,99 @@ impl Purge<'_> {
         }
     }
 
-    async fn next_bucket(&self, tenant: TenantId) -> Result<Option<Bucket>, KvError> {
-        let first = BucketSelection {
+    /// Returns false if no bucket is left.
+    async fn run_round(&mut self, tenant: TenantId) -> Result<bool, ChangeError> {
+        let width = self.position.width.clamp(1, MAX_BUCKETS_PER_ROUND);
+        let next = BucketSelection {
             prefix: "",
             after: &self.position.after,
             filter: &|_: &Bucket| true,
-            max: 1,
+            max: width,
         };
-        Ok(self.store.kv().select_buckets(tenant, first).await?.pop())
-    }
-
-    /// Removes one obstacle or one page of versions, and the bucket after its last page.
-    async fn advance(&mut self, bucket: &Bucket) -> Result<(), ChangeError> {
-        let (store, kv) = (self.store, self.store.kv());
-        let within = self.position.within.take();
-        let within = within.filter(|within| within.bucket == bucket.id.0);
-        if within.is_none() && self.remove_obstacle(bucket).await? {
-            return Ok(());
+        let buckets = self.store.kv().select_buckets(tenant, next).await?;
+        let mut purges = Vec::new();
+        for bucket in &buckets {
+            let within = self.position.within.take();
+            purges.push(BucketPurge {
+                store: self.store,
+                departing: self.departing,
+                bucket,
+                sharers: buckets.len(),
+                within: within.filter(|within| within.bucket == bucket.id.0),
+                is_empty: false,
+                step: PurgeStep::default(),
+            });
         }
-        let within = within.unwrap_or_default();
+        let mut work = Vec::new();
+        for purge in &mut purges {
+            work.push(purge.advance().boxed());
+        }
+        let results = run_together(work, width).await;
+        // Only now, so that these deletes begin at the same moment.
+        let mut deletes = Vec::new();
+        for purge in purges.iter().filter(|purge| purge.is_empty) {
+            deletes.push(delete_bucket(self.store.kv(), purge.bucket).boxed());
+        }
+        for is_deleted in run_together(deletes, width).await {
+            self.step.deleted_buckets += u64::from(is_deleted?);
+        }
+        // The position stops at the first unfinished bucket. Those after it that still exist are
+        // listed again, so their locked versions are not reported yet.
+        let mut is_reached = true;
+        for (purge, is_finished) in purges.into_iter().zip(results) {
+            let is_finished = is_finished?;
+            self.step.deleted_versions += purge.step.deleted_versions;
+            if !is_reached {
+                continue;
+            }
+            for locked in purge.step.locked {
+                self.step.add_locked(locked);
+            }
+            if is_finished {
+                self.position.has_locked_bucket |= !purge.is_empty;
+                self.position.after.clone_from(&purge.bucket.name);
+            }
+            (self.position.within, is_reached) = (purge.within, is_finished);
+        }
+        self.position.width = match self.position.within {
+            Some(_) => width / 2,
+            None => 4 * width,
+        };
+        Ok(!buckets.is_empty())
+    }
+}
+
+async fn run_together(
+    work: Vec<BoxFuture<'_, Result<bool, ChangeError>>>,
+    at_once: usize,
+) -> Vec<Result<bool, ChangeError>> {
+    read_ahead(stream::iter(work), at_once, Outputs::collect).await
+}
+
+/// One bucket's part of a round.
+struct BucketPurge<'a> {
+    store: &'a GatewayStore,
+    departing: Departing<'a>,
+    bucket: &'a Bucket,
+    /// The number of buckets in the round.
+    sharers: usize,
+    within: Option<BucketPosition>,
+    is_empty: bool,
+    step: PurgeStep,
+}
+
+impl BucketPurge<'_> {
+    /// Removes one obstacle or one page of versions. Returns whether that was the last page.
+    async fn advance(&mut self) -> Result<bool, ChangeError> {
+        let (store, kv, bucket) = (self.store, self.store.kv(), self.bucket);
+        if self.within.is_none() && self.remove_obstacle(bucket).await? {
+            return Ok(false);
+        }
+        let within = self.within.take().unwrap_or_default();
         let request = ListRequest {
             after: Bytes::from(within.key),
             after_version: within.version.map(VersionId),
-            max: MAX_KEYS as u32,
+            max: (MAX_KEYS / self.sharers) as u32,
             versions: true,
             ..ListRequest::default()
         };
@@ -314,24 +390,16 @@ impl Purge<'_> {
         confirm(kv, self.departing).await?;
         let has_locks = self.delete_page(bucket, &page.items).await? || within.has_locks;
         if let Some(next) = page.next {
-            self.position.within = Some(BucketPosition {
+            self.within = Some(BucketPosition {
                 bucket: bucket.id.0,
                 key: next.after.to_vec(),
                 version: next.after_version.map(|id| id.0),
                 has_locks,
             });
-            return Ok(());
+            return Ok(false);
         }
-        if !has_locks {
-            match kv.delete_this_bucket(&bucket.name, bucket.id).await {
-                Err(KvError::Refused(Refusal::BucketNotEmpty)) => return Err(changed(bucket)),
-                deleted => deleted?,
-            }
-            self.step.deleted_buckets += 1;
-        }
-        self.position.has_locked_bucket |= has_locks;
-        self.position.after.clone_from(&bucket.name);
-        Ok(())
+        self.is_empty = !has_locks;
+        Ok(true)
     }
 
     /// Removes one thing that must be gone before the versions are. Returns false if there is none.
@@ -388,7 +456,7 @@ impl Purge<'_> {
         for item in items {
             if let ListItem::Version(version) = item {
                 versions.push(version);
-                deletes.push(delete_unless_locked(kv, &batch, bucket, version));
+                deletes.push(delete_unless_locked(kv, &batch, bucket, version).boxed());
             }
         }
         let at_once = if bucket.versioning == Versioning::Off {
@@ -396,7 +464,7 @@ impl Purge<'_> {
         } else {
             AT_ONCE
         };
-        let results: Vec<_> = read_ahead(stream::iter(deletes), at_once, Outputs::collect).await;
+        let results = run_together(deletes, at_once / self.sharers).await;
         let mut has_locks = false;
         for (version, is_deleted) in versions.into_iter().zip(results) {
             if is_deleted? {
@@ -454,7 +522,7 @@ async fn delete_unless_locked(
     batch: &WriteBatch,
     bucket: &Bucket,
     version: &Version,
-) -> Result<bool, KvError> {
+) -> Result<bool, ChangeError> {
     let (lock, key) = (version.new.lock, version.key.clone());
     if is_in_force(lock, kv.now_ms()) {
         return Ok(false);
@@ -471,7 +539,15 @@ async fn delete_unless_locked(
     };
     match deleted {
         Err(KvError::Refused(Refusal::Locked)) => Ok(false),
-        deleted => deleted.map(|()| true),
+        deleted => Ok(deleted.map(|()| true)?),
+    }
+}
+
+/// Returns true, like the other deletes.
+async fn delete_bucket(kv: &Kv, bucket: &Bucket) -> Result<bool, ChangeError> {
+    match kv.delete_this_bucket(&bucket.name, bucket.id).await {
+        Err(KvError::Refused(Refusal::BucketNotEmpty)) => Err(changed(bucket)),
+        deleted => Ok(deleted.map(|()| true)?),
     }
 }
 

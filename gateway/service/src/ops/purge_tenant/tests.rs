@@ -279,6 +279,36 @@ async fn purge_keeps_and_names_locked_versions_and_deletes_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn buckets_that_are_purged_together_report_each_locked_version_once() {
+    let world = World::start().await;
+    let acme = Customer::create(&world, "acme").await;
+    let held = Lock {
+        retention: None,
+        hold: Some(true),
+    };
+    // Bucket 2 exceeds its share of a page, in a round with the locked bucket after it.
+    let counts = [1, 1, 300, 2, 1, 1, 1, 300, 1, 3];
+    let is_locked = |number: usize| [3, 7, 9].contains(&number);
+    for (number, count) in counts.into_iter().enumerate() {
+        let (name, is_locked) = (format!("bucket-{number}"), is_locked(number));
+        acme.create_bucket(&name, is_locked).await;
+        let lock = if is_locked { held } else { Lock::default() };
+        acme.write(&name, "k", count, lock).await;
+    }
+    acme.suspend().await;
+    let step = acme.purge(false).await;
+    assert_eq!(
+        (step.done, step.deleted_buckets, step.deleted_versions),
+        (false, 7, 306)
+    );
+    let locked = step.locked.iter().map(|one| (&*one.bucket, one.versions));
+    assert_eq!(
+        Vec::from_iter(locked),
+        [("bucket-3", 2), ("bucket-7", 300), ("bucket-9", 3)]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn bucket_that_outlasts_a_purge_is_private_and_keeps_its_denials() {
     let world = World::start().await;
     let (ctx, by) = (&world.ctx, root(&world));
