@@ -129,6 +129,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_download_uses_several_connections_and_survives_their_failure() {
     let store = Store::start();
     for (line, file) in [

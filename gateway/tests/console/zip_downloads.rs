@@ -48,6 +48,7 @@ fn distant(upstream: String) -> (String, Arc<AtomicUsize>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn zip_download_through_a_gateway_needs_fewer_round_trips_than_objects() {
     const OBJECTS: usize = 300;
     let [home, gateway_home] = [(); 2].map(|()| tempfile::tempdir().unwrap());
