@@ -26,7 +26,7 @@ use futures::{FutureExt, StreamExt, stream};
 use minikv_base::env::clock;
 use minikv_base::env::task::{Outputs, read_ahead};
 use minikv_cluster::kv::snapshots::SnapshotError;
-use minikv_cluster::kv::{BucketSelection, Kv, Tenant};
+use minikv_cluster::kv::{BucketSelection, ClusterVersion, Kv, Tenant};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::account_number;
@@ -459,11 +459,9 @@ impl BucketPurge<'_> {
                 deletes.push(delete_unless_locked(kv, &batch, bucket, version).boxed());
             }
         }
-        let at_once = if bucket.versioning == Versioning::Off {
-            MAX_KEYS
-        } else {
-            AT_ONCE
-        };
+        let shares_entries =
+            bucket.versioning == Versioning::Off || kv.knows_version(ClusterVersion::V20);
+        let at_once = if shares_entries { MAX_KEYS } else { AT_ONCE };
         let results = run_together(deletes, at_once / self.sharers).await;
         let mut has_locks = false;
         for (version, is_deleted) in versions.into_iter().zip(results) {
@@ -534,8 +532,8 @@ async fn delete_unless_locked(
             .map(drop)
     } else {
         let which = VersionSelector::Id(version.id);
-        let delete = kv.delete(bucket, key, which, Conditions::default());
-        Box::pin(delete).await.map(drop)
+        let delete = batch.delete_with_bypass(kv, bucket, key, which, Conditions::default(), false);
+        delete.await.map(drop)
     };
     match deleted {
         Err(KvError::Refused(Refusal::Locked)) => Ok(false),

@@ -345,3 +345,17 @@ async fn bucket_that_outlasts_a_purge_is_private_and_keeps_its_denials() {
     ctx.identities().resume_tenant(by, "acme").await.unwrap();
     assert_eq!(allowed().await, [false, true, false]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn purge_deletes_versions_in_shared_entries() {
+    let world = World::start().await;
+    let acme = Customer::create(&world, "acme").await;
+    acme.create_bucket("history", true).await;
+    acme.write("history", "k", 300, Lock::default()).await;
+    acme.suspend().await;
+    let entries = || -> u64 { world.node.replicas().iter().map(|one| one.applied).sum() };
+    let before = entries();
+    assert_eq!(acme.purge(false).await.deleted_versions, 300);
+    let taken = entries() - before;
+    assert!(taken < 150, "{taken} entries");
+}
