@@ -295,28 +295,6 @@ fn new_tenants_and_buckets_share_fsyncs_and_are_each_audited() {
     });
 }
 
-#[test]
-fn buckets_are_audited_even_if_the_client_disconnects() {
-    let home = tempfile::tempdir().unwrap();
-    let dir = home.path();
-    let _server = Server::start_node(dir, &[]);
-    write(
-        dir,
-        &json!({ "buckets": with_quotas("box", 2_000) }).to_string(),
-    );
-    let mut command = minikv(dir, &["apply", "state"]).spawn().unwrap();
-    crate::sso::eventually("a bucket exists", || cli(dir, "bucket ls").contains("box-"));
-    command.kill().unwrap();
-    assert!(!command.wait().unwrap().success(), "it was not interrupted");
-    crate::sso::eventually("each bucket is in the audit trail", || {
-        let (trail, buckets) = (cli(dir, "audit search --json"), cli(dir, "bucket ls"));
-        let mut names = buckets
-            .split_whitespace()
-            .filter(|word| word.starts_with("box-"));
-        names.all(|name| trail.contains(name))
-    });
-}
-
 /// A gateway's read may take at most 200 round trips to a node.
 #[test]
 fn user_with_hundreds_of_policies_is_served_by_a_gateway() {

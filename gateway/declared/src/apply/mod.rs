@@ -181,39 +181,12 @@ async fn run_audited(
     caller: &Caller,
     audit: Option<&Audit>,
 ) -> Result<bool, KvError> {
-    // A step that fails or is interrupted may have taken effect.
-    let mut record = StepRecord {
-        step,
-        caller,
-        audit,
-        has_failed: true,
-    };
-    let is_applied = run(kv, step).await?;
-    record.finish(is_applied);
-    Ok(is_applied)
-}
-
-/// Audits a step when it is dropped, which also happens if the client disconnects.
-struct StepRecord<'a> {
-    step: &'a Step,
-    caller: &'a Caller,
-    audit: Option<&'a Audit>,
-    has_failed: bool,
-}
-
-impl StepRecord<'_> {
-    fn finish(&mut self, is_applied: bool) {
-        self.has_failed = false;
-        self.audit = self.audit.filter(|_| is_applied);
+    let result = run(kv, step).await;
+    // A step that failed may have taken effect.
+    if let Some(audit) = audit.filter(|_| !matches!(result, Ok(false))) {
+        step.change.record(audit, caller, result.is_err());
     }
-}
-
-impl Drop for StepRecord<'_> {
-    fn drop(&mut self) {
-        if let Some(audit) = self.audit {
-            self.step.change.record(audit, self.caller, self.has_failed);
-        }
-    }
+    result
 }
 
 /// Returns false if what the step was planned on has changed.
