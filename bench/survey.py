@@ -70,6 +70,8 @@ def main() -> int:
         for title in options.only or SCENARIOS:
             scenario, rows = SCENARIOS[title], dict[str, list[str]]()
             for layout in [options.layout] if options.layout else LAYOUTS:
+                if layout == "gateway" and scenario.needs_node:
+                    continue
                 for size in scenario.sizes[-1:] if options.large else scenario.sizes:
                     with ExitStack() as cleanup:
                         site = Site(lab, cleanup, peers, size, layout == "gateway", scenario.drives)

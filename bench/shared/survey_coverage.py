@@ -16,26 +16,23 @@ AssumeRoleWithClientGrants GetSessionToken GetCallerIdentity watchKeys"""
 
 # By what measures their work.
 COVERED_ELSEWHERE = {
-    "the command that calls it": "beginUpkeep upkeep deleteIdentityProvider purgePlan purgeTenant",
+    "the command that calls it": "beginUpkeep upkeep deleteIdentityProvider purgePlan purgeTenant "
+    "drainDrive drives erasure flushDrives removeDrive setScheme",
     "the route that it calls": "`bucket snapshot create` `replication resync` `user delete` `watch` minio:RemoveUser minio:KeysOfLdapUser",
     "the same operation over HTTP": "grpc:Get grpc:GetMany grpc:Put grpc:Range grpc:Batch grpc:Transact grpc:Watch grpc:WatchValues",
     "PutObject, GetObject, and the CORS rules and tags of a bucket": "PostObject Website CorsPreflight S3Control",
     "backup.sh": "`backup` `restore` beginBackup keepBackup readBackup endBackup",
-    "drives.py": "UploadPart `drive flush` `drive replace` flushDrives replaceDrive",
+    "drives.py": "UploadPart `drive replace` replaceDrive",
     "import_rerun.py and move.py": "`import`",
-    "operations.py": "`drive ls` `erasure status` drives erasure",
     "recovery.sh, which copies replicas": "`cluster drain` `cluster remove` `cluster replicas` `rebalance` changeNode setReplicas rebalance",
     "restart.sh": "`server`",
     "standby.py": "compareBackup",
 }
 
-# Their work grows with the store, and needs damage or a change of drives. Tests run them, but no benchmark does.
-NOT_TIMED = """
-`recover` `cluster recover` `drive snapshot restore` `drive purge` `drive drain` `drive remove` `erasure set`
-recover recoveryPlan purgeDrives drainDrive removeDrive setScheme
-"""
+# Their work grows with the store, but only a damaged one needs them. Tests run them, but no benchmark does.
+NOT_TIMED = "`recover` `cluster recover` `drive snapshot restore` `drive purge` recover recoveryPlan purgeDrives"
 
-# Their input and output are small, or limited to a few items. `single_calls` measures once those that `operations.py` calls.
+# Their input and output are small, or limited to a few items. `single_calls` and `single_commands` measure most of them once.
 NO_SIZE = """
 AssumeRole AssumeRoleWithClientGrants AssumeRoleWithLDAPIdentity AssumeRoleWithWebIdentity CreateBucket CreateMultipartUpload
 DeleteBucketAnalyticsConfiguration DeleteBucketCors DeleteBucketEncryption DeleteBucketIntelligentTieringConfiguration DeleteBucketInventoryConfiguration

@@ -35,14 +35,15 @@ class Scenario:
     sizes: tuple[int, ...]
     unit: str
     drives: int = 0
+    needs_node: bool = False
 
 
 SCENARIOS: dict[str, Scenario] = {}
 
 
-def scenario(usual: int, unit: str) -> Callable[[Callable[[Site], None]], None]:
+def scenario(usual: int, unit: str, drives: int = 0, needs_node: bool = False) -> Callable[[Callable[[Site], None]], None]:
     def add(run: Callable[[Site], None]) -> None:
-        SCENARIOS[run.__name__] = Scenario(run, (usual, 10 * usual), unit)
+        SCENARIOS[run.__name__] = Scenario(run, (usual, 10 * usual), unit, drives, needs_node)
 
     return add
 
@@ -392,7 +393,7 @@ def destinations(site: Site) -> None:
     site("deleteSite", "DELETE sites/unused")
 
 
-@scenario(20, "objects")
+@scenario(20, "objects", needs_node=True)
 def resync(site: Site) -> None:
     def wait_until_replicated() -> None:
         until("nothing waits", lambda: all(not link["waiting"] for link in site.node.report("replication")["replication"]), 120, 0.1)
@@ -406,8 +407,7 @@ def resync(site: Site) -> None:
     site("", "PUT /data?replication", replication("away"))
     site.fill(names(site, f"data/{site.node}/"))
     wait_until_replicated()
-    if site.front is site.node:
-        site.measure("resync", compare, compare)
+    site.measure("resync", compare, compare)
 
 
 @scenario(50, "records")
@@ -421,12 +421,29 @@ def audit(site: Site) -> None:
     site.command("audit verify")
 
 
-@scenario(1000, "objects")
+@scenario(1000, "objects", needs_node=True)
 def upkeep(site: Site) -> None:
     site.fill(names(site, "data/"))
     site.command("verify", "--deep")
     site.command("repair")
     site.command("compact")
+
+
+@scenario(2, "MiB", drives=5, needs_node=True)
+def drive_changes(site: Site) -> None:
+    def is_settled() -> bool:
+        status = site.node.erasure()
+        return not (status["converting_bytes"] or status["degraded_bytes"] or any(drive["state"] == "draining" for drive in status["drives"]))
+
+    for path in names(site, "/data/"):
+        site("", f"PUT {path}", random.randbytes(MIB))
+    site.command("drive flush")
+    site.command("erasure set", "2+1", is_done=is_settled)
+    for name in "drive drain", "drive remove":
+        fullest = max(site.node.erasure()["drives"], key=lambda drive: drive["fragment_bytes"])
+        site.command(name, str(fullest["id"]), is_done=is_settled)
+    site.command("drive ls")
+    site.command("erasure status")
 
 
 class SingleCalls(Store):
@@ -449,4 +466,30 @@ def single_calls(site: Site) -> None:
         calls(store)
 
 
+def single_commands(site: Site) -> None:
+    """Shows the requests that a command adds to the call that it needs."""
+    site.file("policy.json", POLICY)
+    site.fill(["data/key"])
+    site.declare(users=[{"name": "ann"}], keys=[{"access-key": "ann-key", "secret": TENANT[1], "user": "ann"}])
+    site("", "PUT sites/away", site.peers.site)
+    lines = f"""
+        stat: data/key | share: data/key | whoami | version: --server | health | clock status | cluster status | cluster token | cluster upgrade
+        bucket create: new | bucket compression: new lz4 | bucket versioning: new enable | bucket snapshot create: new first
+        bucket snapshot schedule: new --every 1d --keep 2 | bucket grant: new --user ann --read-only | bucket revoke: new --user ann
+        quota set: --bucket new --objects 9 | quota get: --bucket new | quota unset: --bucket new
+        tenant create: acme | tenant suspend: acme | tenant resume: acme | idp ls
+        user create: bob --bucket new --read-write --create-key | user disable: bob | user enable: bob | user self-service: bob on | user delete: bob
+        group create: staff | group disable: staff | group enable: staff | group delete: staff
+        policy put: new policy.json | policy get: new | policy attach: new --user ann | policy detach: new --user ann | policy delete: new
+        policy allow: s3:GetObject data/key --user ann | access-key create: --user ann | access-key token
+        access-key disable: ann-key | access-key enable: ann-key | access-key rotate: ann-key | access-key delete: ann-key
+        target add: hook --url {site.peers.url} | target test: hook | target delete: hook | site test: away
+        replication add: new --to away:data | replication resync: new | replication dismiss: new | replication remove: new --to away:data | site delete: away
+    """
+    for line in re.split(r"\s*[|\n]\s*", lines.strip()):
+        name, _, arguments = line.partition(": ")
+        site.command(name, arguments)
+
+
+SCENARIOS["single_commands"] = Scenario(single_commands, (1,), "command")
 SCENARIOS["single_calls"] = Scenario(single_calls, (1,), "call", drives=3)

@@ -26,7 +26,7 @@ from urllib.parse import urlencode
 from faults.accidents.client import ROOT, Response, sign
 from faults.accidents.cost import cpu_ms
 from faults.accidents.lab import Lab, form_store
-from harness import HOST, OPENER, free_port
+from harness import HOST, OPENER, free_port, until
 
 from shared.operations_store import Body, Peers, exchange
 
@@ -172,8 +172,8 @@ class Site:
 
         return self.measure(name, lambda: send(self.relays[0].address, self.relays[1].address), lambda: send(self.node.s3, self.node.http))
 
-    def command(self, name: str, arguments: str = "", variant: str = "") -> str:
-        """Measures `minikv NAME ARGUMENTS`, and returns its output."""
+    def command(self, name: str, arguments: str = "", variant: str = "", is_done: Callable[[], object] = lambda: True) -> str:
+        """Measures `minikv NAME ARGUMENTS` and the background work until `is_done`. Returns the output."""
 
         def run(s3: str, http: str) -> str:
             line = [self.lab.binary, *name.split(), *shlex.split(arguments), f"--endpoint=http://{s3}", f"--http-endpoint=http://{http}"]
@@ -181,6 +181,7 @@ class Site:
             if done.returncode and "this server is a gateway" in done.stderr:
                 raise LeftToNodes
             assert done.returncode == 0, f"minikv {name} {arguments[:200]}: {done.stdout[-1000:]}{done.stderr[-1000:]}"
+            until(f"the work of minikv {name} is done", is_done, 300, 0.25)
             return done.stdout
 
         label = f"`{name}` {variant}".rstrip()
