@@ -337,7 +337,7 @@ impl Inner {
                 })
             }
             peer_request::What::Propose(propose) => {
-                reply::What::Proposed(member.propose_for_peer(propose).await)
+                reply::What::Proposed(member.propose_for_peer(from, propose).await)
             }
             peer_request::What::ReadIndex(_) => {
                 reply::What::ReadAt(Box::pin(member.read_index_for_peer()).await)

@@ -102,7 +102,8 @@ impl Group {
                                 };
                                 match time {
                                     Ok(now_ms) => {
-                                        propose(self, raft, proposal.stamp(now_ms, command)).await
+                                        let command = proposal.stamp(now_ms, command);
+                                        propose(self, leader, raft, command).await
                                     }
                                     Err(error) => Attempt::NotProposed(error.to_string()),
                                 }
@@ -196,9 +197,9 @@ impl Group {
     }
 
     /// On the leader: proposes a command forwarded by another node.
-    pub async fn propose_for_peer(&self, asked: peer::Propose) -> peer::Proposed {
+    pub async fn propose_for_peer(&self, from: NodeId, asked: peer::Propose) -> peer::Proposed {
         use proposed::Outcome;
-        let outcome = match self.propose_encoded(asked).await {
+        let outcome = match self.propose_encoded(from, asked).await {
             Attempt::Answered(answer) => Outcome::Answer(answer.to_wire()),
             Attempt::NotProposed(why) | Attempt::Busy(why) => Outcome::Refused(why),
             Attempt::Unknown(why) => Outcome::Unknown(why),
@@ -228,7 +229,7 @@ impl Group {
         })
     }
 
-    async fn propose_encoded(&self, asked: peer::Propose) -> Attempt {
+    async fn propose_encoded(&self, from: NodeId, asked: peer::Propose) -> Attempt {
         let raft = match self.raft() {
             Some(raft) if raft.leader() == Some(self.replica.node) => raft,
             _ => return Attempt::NotProposed("the node is not the leader".to_owned()),
@@ -261,7 +262,7 @@ impl Group {
         match command::of_peer(&asked.entry, now_ms) {
             // This node may learn of a new version later than the sender does.
             Ok((_, needs)) if !may_write(needs) => Attempt::NotProposed(too_new(needs)),
-            Ok((command, _)) => propose(self, &raft, command).await,
+            Ok((command, _)) => propose(self, from, &raft, command).await,
             Err(error) => Attempt::NotProposed(format!("node {}: {error}", self.replica.node.0)),
         }
     }
@@ -278,10 +279,10 @@ fn is_refused(proposed: &peer::Proposed) -> bool {
     matches!(proposed.outcome, Some(proposed::Outcome::Refused(_)))
 }
 
-/// Proposes a command on this node, which is the leader.
-async fn propose(group: &Group, raft: &RaftHandle, command: Command) -> Attempt {
+/// Proposes a command of the node `from` on this node, which is the leader.
+async fn propose(group: &Group, from: NodeId, raft: &RaftHandle, command: Command) -> Attempt {
     let committing = steps::begin(WaitStep::Commit, Some(group.id));
-    match group.pressure.rounds.write(group.id, raft, command).await {
+    match group.pressure.rounds.write(from, raft, command).await {
         Some(Ok(answer)) => {
             committing.then(WaitStep::Apply, answer.applied_from);
             match answer.answer {

@@ -3,8 +3,8 @@
 //! so that they share appends, writes to the network and fsyncs.
 //!
 //! Always true:
-//! * only short entries of plain puts wait, and only in a group where those of different nodes have
-//!   recently overlapped. A single client is therefore never delayed;
+//! * only short entries of plain puts wait, and only if those of different nodes have recently
+//!   overlapped on this leader. A single client is therefore never delayed;
 //! * a round waits for three quarters of a recent commit's time, and at most `MAX_WAIT`. With a shorter
 //!   wait, the nodes often take turns instead of sharing a round.
 
@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::task;
-use minikv_base::ids::GroupId;
+use minikv_base::ids::NodeId;
 use minikv_state::plain_puts;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -48,33 +48,43 @@ impl std::panic::UnwindSafe for LeaderRounds {}
 
 #[derive(Default)]
 struct State {
-    groups: BTreeMap<GroupId, Traffic>,
+    traffic: Traffic,
     next_round: Vec<Waiting>,
 }
 
 #[derive(Default)]
 struct Traffic {
-    /// The session of the newest entry, until an entry of that session has finished.
-    in_progress: Option<u64>,
+    /// The number of entries of each node that has any.
+    in_progress: BTreeMap<NodeId, usize>,
     overlapped_at: Option<Instant>,
     commit_time: Duration,
 }
 
 struct Waiting {
-    group: GroupId,
     raft: RaftHandle,
     command: Command,
     outcome: oneshot::Sender<Outcome>,
 }
 
+/// Counts an entry of a node until it is dropped.
+struct ActiveEntry<'a>(&'a LeaderRounds, NodeId);
+
+impl Drop for ActiveEntry<'_> {
+    fn drop(&mut self) {
+        self.0.0.lock().traffic.end(self.1);
+    }
+}
+
 impl Traffic {
-    /// How long a new entry of this session should wait for others.
-    fn begin(&mut self, session: u64, now: Instant) -> Option<Duration> {
-        if self
-            .in_progress
-            .replace(session)
-            .is_some_and(|other| other != session)
-        {
+    fn end(&mut self, node: NodeId) {
+        self.in_progress.entry(node).and_modify(|count| *count -= 1);
+        self.in_progress.retain(|_, count| *count > 0);
+    }
+
+    /// Counts a new entry of this node. Returns how long it should wait for others.
+    fn begin(&mut self, node: NodeId, now: Instant) -> Option<Duration> {
+        *self.in_progress.entry(node).or_default() += 1;
+        if self.in_progress.len() > 1 {
             self.overlapped_at = Some(now);
         }
         let wait = (self.commit_time * 3 / 4).min(MAX_WAIT);
@@ -83,50 +93,30 @@ impl Traffic {
 }
 
 impl LeaderRounds {
-    /// Proposes a command in a group that this node leads.
-    pub(super) async fn write(
-        &self,
-        group: GroupId,
-        raft: &RaftHandle,
-        command: Command,
-    ) -> Outcome {
-        if command.bytes.len() <= MAX_ENTRY_BYTES
-            && let Some(session) = plain_puts::session_of(&command.bytes)
-        {
-            return Box::pin(self.write_shared(group, raft, command, session)).await;
+    /// Proposes a command of the node `from` in a group that this node leads.
+    pub(super) async fn write(&self, from: NodeId, raft: &RaftHandle, command: Command) -> Outcome {
+        if command.bytes.len() <= MAX_ENTRY_BYTES && plain_puts::is_plain(&command.bytes) {
+            return Box::pin(self.write_shared(from, raft, command)).await;
         }
         raft.unless_silent(COMMIT_TIMEOUT, pin!(raft.write(command)))
             .await
             .ok()
     }
 
-    async fn write_shared(
-        &self,
-        group: GroupId,
-        raft: &RaftHandle,
-        command: Command,
-        session: u64,
-    ) -> Outcome {
-        let outcome = match self.update(group, |traffic| traffic.begin(session, clock::now())) {
-            None => self.commit(group, raft, command).await,
-            Some(wait) => {
-                let (outcome, receiver) = oneshot::channel();
-                self.join(
-                    Waiting {
-                        group,
-                        raft: raft.clone(),
-                        command,
-                        outcome,
-                    },
-                    wait,
-                );
-                receiver.await.ok().flatten()
-            }
+    async fn write_shared(&self, from: NodeId, raft: &RaftHandle, command: Command) -> Outcome {
+        let wait = self.0.lock().traffic.begin(from, clock::now());
+        let _active = ActiveEntry(self, from);
+        let Some(wait) = wait else {
+            return self.commit(raft, command).await;
         };
-        self.update(group, |traffic| {
-            traffic.in_progress.take_if(|newest| *newest == session)
-        });
-        outcome
+        let (outcome, receiver) = oneshot::channel();
+        let entry = Waiting {
+            raft: raft.clone(),
+            command,
+            outcome,
+        };
+        self.join(entry, wait);
+        receiver.await.ok().flatten()
     }
 
     fn join(&self, entry: Waiting, wait: Duration) {
@@ -142,24 +132,22 @@ impl LeaderRounds {
         clock::sleep(wait).await;
         let (rounds, entries) = (&self, std::mem::take(&mut self.0.lock().next_round));
         join_all(entries.into_iter().map(|entry| async move {
-            let outcome = rounds.commit(entry.group, &entry.raft, entry.command).await;
+            let outcome = rounds.commit(&entry.raft, entry.command).await;
             // The request may have been canceled.
             let _ = entry.outcome.send(outcome);
         }))
         .await;
     }
 
-    async fn commit(&self, group: GroupId, raft: &RaftHandle, command: Command) -> Outcome {
+    async fn commit(&self, raft: &RaftHandle, command: Command) -> Outcome {
         let began = clock::now();
         let outcome = raft
             .unless_silent(COMMIT_TIMEOUT, pin!(raft.write(command)))
             .await;
-        self.update(group, |traffic| traffic.commit_time = began.elapsed());
+        if matches!(outcome, Ok(Ok(_))) {
+            self.0.lock().traffic.commit_time = began.elapsed();
+        }
         outcome.ok()
-    }
-
-    fn update<T>(&self, group: GroupId, change: impl FnOnce(&mut Traffic) -> T) -> T {
-        change(self.0.lock().groups.entry(group).or_default())
     }
 }
 
@@ -176,13 +164,16 @@ mod tests {
                 ..Traffic::default()
             };
             assert_eq!(
-                [1, 1, 2].map(|session| traffic.begin(session, now)),
+                [1, 1, 2].map(|node| traffic.begin(NodeId(node), now)),
                 [None, None, Some(MAX_WAIT)]
             );
-            assert_eq!(traffic.begin(2, now + BUSY_FOR), None);
+            for node in [1, 1, 2] {
+                traffic.end(NodeId(node));
+            }
+            assert_eq!(traffic.begin(NodeId(2), now + BUSY_FOR), None);
             for (commit_time, wait) in [(ms(4), Some(ms(3))), (ms(1), None)] {
                 traffic.commit_time = commit_time;
-                assert_eq!(traffic.begin(2, now), wait);
+                assert_eq!(traffic.begin(NodeId(2), now), wait);
             }
         });
     }

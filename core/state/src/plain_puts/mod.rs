@@ -307,7 +307,7 @@ impl ApplyContext<'_> {
     }
 }
 
-/// The session that proposes an entry. `None` unless the entry has only plain puts.
-pub fn session_of(encoded: &[u8]) -> Option<u64> {
-    Some(PlainEntry::parse(encoded)?.header.command?.session)
+/// Whether an encoded entry has only plain puts.
+pub fn is_plain(encoded: &[u8]) -> bool {
+    PlainEntry::parse(encoded).is_some()
 }
