@@ -24,6 +24,8 @@ const MAX_FRAME: usize = 256 << 10;
 /// times the timeout.
 const MIN_BYTES_PER_SECOND: u64 = 1 << 10;
 const GRACE: u32 = 10;
+/// The most memory that the stated length of a response reserves before its bytes arrive.
+const MAX_RESERVED: u64 = 4 << 20;
 
 /// When the connection last accepted bytes of a request body.
 #[derive(Clone)]
@@ -146,7 +148,8 @@ impl ResponseBody {
 
     /// Reads to the end. More than `limit` bytes are an error.
     pub async fn collect(mut self, limit: usize) -> Result<Bytes, SendError> {
-        let mut all = Vec::new();
+        let stated = self.body.size_hint().lower().min(MAX_RESERVED);
+        let mut all = Vec::with_capacity(limit.min(stated as usize));
         while let Some(data) = self.next().await? {
             if all.len() + data.len() > limit {
                 return Err(SendError::TooLarge(limit));
