@@ -109,7 +109,8 @@ impl Hasher {
         let extra = also.filter(|also| *also != main);
         let signed = claims.payload.map(|_| Algorithm::Sha256);
         let mut running: Vec<(Algorithm, RunningChecksum)> = Vec::with_capacity(3);
-        for needed in [Some(main), extra, signed].into_iter().flatten() {
+        // SHA-256 goes first: it is slow enough to hide the wait for memory, which would stall a CRC.
+        for needed in [signed, Some(main), extra].into_iter().flatten() {
             if needed != Algorithm::Md5 && running.iter().all(|(there, _)| *there != needed) {
                 running.push((needed, RunningChecksum::new(needed)));
             }

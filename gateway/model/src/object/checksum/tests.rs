@@ -115,6 +115,26 @@ fn incorrect_checksum_is_rejected() {
 }
 
 #[test]
+fn signed_body_keeps_the_checksums_that_were_asked_for() {
+    let body: Vec<u8> = (0..=250).cycle().take(40_000).collect();
+    let sum = |algorithm| Checksum::full(algorithm, Algorithm::of(algorithm, &body));
+    let (crc32, sha256) = (Algorithm::Crc32, Algorithm::Sha256);
+    for (main, extra) in [(crc32, sha256), (sha256, crc32)] {
+        let claims = Claims {
+            payload: Some(Sha256::digest(&body).into()),
+            checksum: Some((main, main.of(&body))),
+            ..Claims::default()
+        };
+        let mut hasher = Hasher::new(claims, Algorithm::Crc64Nvme, Some(extra));
+        hasher.update_but_md5(&body);
+        let md5 = Md5::digest(&body).into();
+        let digests = hasher.finish_with_md5(md5, &[]).unwrap();
+        assert_eq!(digests.checksum, sum(main));
+        assert_eq!(digests.extra, Some(sum(extra)));
+    }
+}
+
+#[test]
 fn trailer_must_be_sent_exactly_when_declared() {
     let declared = claims(&[], None, Some("x-amz-checksum-crc32")).unwrap();
     assert_eq!(
