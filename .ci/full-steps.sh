@@ -175,7 +175,7 @@ step_kv_clients_seeds() { with_clients python -m interfaces.kv_clients.run "$min
 step operation-costs foreground 2 simulator
 step_operation_costs() { with_clients bench/run.sh operations "$release/minikv"; }
 
-step survey foreground 6 simulator
+step survey foreground 9 simulator
 step_survey() { with_clients bench/run.sh survey "$release/minikv"; }
 
 step operator-properties foreground 9 simulator
