@@ -164,9 +164,15 @@ impl ArchiveSelection {
     }
 }
 
+struct OpenObject {
+    reply: GetReply,
+    /// The one that was authorized, which knows whose usage the download is.
+    caller: Caller,
+}
+
 /// What has become of an object since it was selected.
 enum Fetched {
-    Object(Box<GetReply>),
+    Object(Box<OpenObject>),
     /// It may no longer fit into its batch.
     Grown,
     Deleted,
@@ -179,16 +185,16 @@ async fn read(
     request: GetObject,
     max_size: Option<u64>,
 ) -> Result<Fetched, BoxError> {
-    let mut object = match ops::get_object(ctx, &caller, request).await {
+    let mut reply = match ops::get_object(ctx, &caller, request).await {
         Err(OpError::NoSuchKey { .. }) => return Ok(Fetched::Deleted),
-        object => object?,
+        reply => reply?,
     };
     match max_size {
-        Some(size) if object.head.size > size => return Ok(Fetched::Grown),
-        Some(_) => object.content = ContentBytes::Bytes(object.content.collect().await?),
+        Some(size) if reply.head.size > size => return Ok(Fetched::Grown),
+        Some(_) => reply.content = ContentBytes::Bytes(reply.content.collect().await?),
         None => {}
     }
-    Ok(Fetched::Object(Box::new(object)))
+    Ok(Fetched::Object(Box::new(OpenObject { reply, caller })))
 }
 
 struct Archive {
@@ -200,7 +206,7 @@ struct Archive {
     keys: BTreeMap<String, u64>,
     key_bytes: usize,
     /// The objects that remain to be sent of the last batch.
-    batch: VecDeque<(String, Result<GetReply, BoxError>)>,
+    batch: VecDeque<(String, Result<OpenObject, BoxError>)>,
     /// The key that is being sent.
     current: String,
     /// The rest of the current object.
@@ -425,13 +431,13 @@ impl Archive {
                 continue;
             };
             self.current.clone_from(&key);
-            let (caller, object) = (self.caller.again(), object?);
+            let OpenObject { reply, caller } = object?;
             zip.start_entry(
                 self.relative(&key),
-                object.head.size,
-                object.head.modified_ms / 1_000,
+                reply.head.size,
+                reply.head.modified_ms / 1_000,
             )?;
-            let content = self.ctx.meter().count_download(&caller, object.content);
+            let content = self.ctx.meter().count_download(&caller, reply.content);
             self.content = (!content.is_empty()).then(|| content.into_stream());
         }
         Ok(Some(self.zip.insert(zip).take_output()))
