@@ -129,7 +129,7 @@ fn request_joins_the_callers_trace_with_a_span_per_step() {
         text(&span.attributes, "http.request.body.size").is_some_and(|size| size == "3145728")
     });
     assert!(
-        has(&steps, "hash and encode") && has(&steps, "receive body"),
+        has(&steps, "stage chunks") && has(&steps, "receive body"),
         "{steps:?}"
     );
     assert_eq!(world.s3("GET", "/demo/large", &[], b""), 200);
