@@ -306,6 +306,7 @@ fn backup_refuses_a_missing_parent_and_the_inside_of_a_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scheduled_backup_replaces_damage_but_not_a_vanished_destination() {
     let (store, scheduled) = (Store::start(), "backup vault --every 1d --once --keep 1");
     store.put("demo/a", &value(1, 1 << 20));

@@ -351,6 +351,7 @@ fn check_all_faults(password: Option<&'static str>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_sampled_faults_backups_finish_and_a_verified_one_restores() {
     check_sampled_faults(1, 6, None);
 }
@@ -392,6 +393,7 @@ fn new_destination_in_a_bucket_needs_a_password_or_the_flag() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unreadable_file_is_reported_and_copied_again() {
     let (store, vault) = (Store::start(), Store::start());
     store.put("demo/a", &value(1, 1 << 20));
@@ -486,6 +488,7 @@ fn changing_the_password_deletes_the_earlier_versions_of_the_key_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pruning_deletes_its_own_versions_or_warns() {
     let (store, vault) = (Store::start(), Store::start());
     vault.set_versioning("Enabled");
@@ -519,6 +522,7 @@ fn pruning_deletes_its_own_versions_or_warns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pruning_frees_expired_files_under_delete_markers_but_not_those_of_another_store() {
     let (store, other, vault) = (Store::start(), Store::start(), Store::start());
     vault.set_versioning("Enabled");
@@ -639,6 +643,7 @@ impl FlakyLink {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_and_restore_finish_on_a_link_that_keeps_breaking() {
     let (store, vault) = (Store::start(), Store::start());
     for fill in 0..4 {

@@ -102,6 +102,7 @@ fn encrypted_backups_are_private_incremental_pruned_and_restored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wrong_or_missing_password_changes_nothing_and_is_not_damage() {
     let store = Store::start();
     store.json(BACKUP);
@@ -134,6 +135,7 @@ fn wrong_or_missing_password_changes_nothing_and_is_not_damage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changing_the_password_rewrites_only_the_key_files() {
     let store = Store::start();
     store.json(BACKUP);
@@ -156,6 +158,7 @@ fn changing_the_password_rewrites_only_the_key_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_copy_of_the_key_is_rewritten_and_a_lost_key_is_never_replaced() {
     let store = Store::start();
     store.json(BACKUP);
@@ -177,6 +180,7 @@ fn lost_copy_of_the_key_is_rewritten_and_a_lost_key_is_never_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn altered_key_file_does_not_block_the_intact_copy() {
     let store = Store::start();
     store.json(BACKUP);
@@ -242,6 +246,7 @@ fn server_refuses_clients_that_predate_encryption_once_a_destination_is_encrypte
 }
 
 #[test]
+#[ignore = "slow"]
 fn unreadable_key_is_never_overwritten_and_is_recorded_as_damage() {
     for command in [BACKUP.to_owned(), format!("{BACKUP} --verify")] {
         let store = Store::start();

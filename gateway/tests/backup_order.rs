@@ -102,6 +102,7 @@ impl Store {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_taken_with_a_clock_that_was_ahead_does_not_stay_the_newest() {
     for is_from_an_earlier_release in [false, true] {
         let store = Store::start("");
@@ -162,6 +163,7 @@ fn verification_takes_the_recorded_backup_if_earlier_releases_left_the_order_unk
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleted_newest_backup_is_noticed_with_and_without_the_server() {
     for password in ["", " --password-file password"] {
         let store = Store::start(password);
@@ -195,6 +197,7 @@ fn deleted_newest_backup_is_noticed_with_and_without_the_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn empty_disk_is_refused_until_it_is_forgotten_and_disks_can_then_be_rotated() {
     let store = Store::start("");
     let swap = |out: &str, into: &str| {

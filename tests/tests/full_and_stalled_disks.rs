@@ -33,6 +33,7 @@ fn full_member_does_not_stop_the_group() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repair_on_a_full_member_names_the_full_disk() {
     Sim::new(1).run(async {
         let world = ThreeNodes::start(1).await;

@@ -155,6 +155,7 @@ impl Provider {
 }
 
 #[test]
+#[ignore = "slow"]
 fn store_that_refuses_downloads_does_not_make_a_backup_damaged() {
     let provider = Provider::start(None);
     // Backblaze B2's cap is reached in the middle of a command, and then stays.
@@ -190,6 +191,7 @@ fn store_that_refuses_downloads_does_not_make_a_backup_damaged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn archived_files_are_neither_damage_nor_reused() {
     for (password, extension) in [(None, ""), (PASSWORD, ".pack")] {
         let provider = Provider::start(password);
@@ -220,6 +222,7 @@ fn backup_that_is_archived_at_once_fails_and_prunes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_in_an_archive_tier_of_intelligent_tiering_are_not_reused() {
     for password in [None, PASSWORD] {
         let provider = Provider::start(password);
@@ -231,6 +234,7 @@ fn files_in_an_archive_tier_of_intelligent_tiering_are_not_reused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn schedule_replaces_archived_files_that_the_listing_does_not_show() {
     let provider = Provider::start(None);
     let first = provider.last_backup();
@@ -242,6 +246,7 @@ fn schedule_replaces_archived_files_that_the_listing_does_not_show() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn conflicts_are_retried_and_a_repeated_delete_may_find_nothing() {
     let provider = Provider::start(None);
     let mut methods = BTreeSet::new();

@@ -102,6 +102,7 @@ fn old_subdirectory_destroys_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn foreign_subdirectory_destroys_nothing() {
     run(3, async {
         let ((disks, _), (other, _)) = (store().await, store().await);

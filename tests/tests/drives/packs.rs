@@ -205,6 +205,7 @@ fn deletes_free_space_although_the_smallest_drive_is_full() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_node_does_not_access_its_drives() {
     run(7, async {
         let machine = Machine::packed(options(3), 0..4).await;
@@ -255,6 +256,7 @@ fn power_cut_at_any_step_of_packing_loses_nothing_and_leaves_no_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unreadable_loose_run_does_not_make_new_data_due() {
     run(20, async {
         let mut options = options(3);

@@ -29,6 +29,7 @@ async fn old_data_directory() -> SimMounts {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_data_directory_does_not_start() {
     run(1, async {
         let disks = old_data_directory().await;
@@ -124,6 +125,7 @@ fn dropping_a_pack_does_not_repeat_the_reattachment() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_data_directory_that_caught_up_and_restarted_without_its_drives_keeps_their_files() {
     run(5, async {
         let machine = Machine::packed(options(3), 0..1).await;

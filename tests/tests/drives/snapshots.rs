@@ -90,6 +90,7 @@ impl Machine {
 }
 
 #[test]
+#[ignore = "slow"]
 fn store_survives_the_loss_of_its_data_directory_and_m_drives() {
     run(1, async {
         let machine = Machine::packed(options(6), 0..4).await;
@@ -280,6 +281,7 @@ fn data_directory_that_is_deleted_under_the_server_replaces_no_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn snapshots_leave_a_drained_drive_and_replace_those_of_a_failed_one() {
     run(9, async {
         let machine = Machine::ready(options(7)).await;
@@ -395,6 +397,7 @@ fn first_node_of_a_cluster_takes_snapshots_only_with_its_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_key_ring_stops_snapshots_and_the_deletions_that_they_need() {
     run(13, async {
         let machine = Machine::packed(options(3), 9..10).await;

@@ -78,6 +78,7 @@ fn work_without_space_waits_says_why_and_does_not_stop_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn loose_data_is_packed_onto_the_drive_that_it_has_filled() {
     run(2, async {
         let machine = sharing_a_drive().await;

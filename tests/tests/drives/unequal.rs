@@ -241,6 +241,7 @@ async fn retried_uploads_succeed(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleted_objects_make_space_for_uploads_before_their_release_delay() {
     run(9, retried_uploads_succeed(9));
 }

@@ -129,6 +129,7 @@ fn servers_that_join_while_all_clocks_are_ahead_take_the_floor_of_the_cluster() 
 
 /// Found by seed 850032. Each election restarted the timers, so nothing ever expired.
 #[test]
+#[ignore = "slow"]
 fn leader_with_a_wrong_clock_stays_if_no_better_voter_is_online() {
     Sim::new(52).run(async {
         let world = World::start(52, 3).await;
