@@ -51,7 +51,7 @@ use crate::store::stage_watch::StageWatches;
 mod apply;
 mod changed_keys;
 mod checkpoints;
-#[cfg(feature = "count-rows")]
+#[cfg(any(debug_assertions, feature = "count-rows"))]
 mod counted_view;
 pub mod history;
 mod indexes;
@@ -162,7 +162,7 @@ pub struct Replica {
     /// Notified when a checkpoint is due.
     grown: Arc<Notify>,
     /// Rows that were read through views of this copy.
-    #[cfg(feature = "count-rows")]
+    #[cfg(any(debug_assertions, feature = "count-rows"))]
     pub rows_read: Arc<AtomicU64>,
 }
 
@@ -208,7 +208,7 @@ impl Replica {
             checkpoint_moved: Notify::new(),
             limits,
             grown,
-            #[cfg(feature = "count-rows")]
+            #[cfg(any(debug_assertions, feature = "count-rows"))]
             rows_read: Arc::default(),
         })
     }
@@ -252,7 +252,7 @@ impl Replica {
     /// A consistent view of the rows as they are now.
     pub fn view(&self) -> Box<dyn View> {
         let view = self.engine.view();
-        #[cfg(feature = "count-rows")]
+        #[cfg(any(debug_assertions, feature = "count-rows"))]
         let view = Box::new(counted_view::CountedView {
             view,
             rows: self.rows_read.clone(),
