@@ -1,11 +1,7 @@
 //! The `minikv` binary: everything is in the library, so that tests can reach it.
 
-mod allocator;
-
 use std::ffi::{c_int, c_long};
 use std::process::ExitCode;
-
-use allocator::CachingAllocator;
 
 const _: () = assert!(
     !minikv_base::planted::PLANTED,
@@ -13,7 +9,7 @@ const _: () = assert!(
 );
 
 #[global_allocator]
-static ALLOCATOR: CachingAllocator = CachingAllocator::new();
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[expect(unsafe_code, reason = "the `mimalloc` crate has no call for these")]
 // SAFETY: these are the declarations in mimalloc.h. The functions accept any arguments, on any thread.
@@ -26,7 +22,6 @@ unsafe extern "C" {
 fn return_freed_memory_sooner() {
     const MI_OPTION_PURGE_DELAY: c_int = 15;
     const MILLISECONDS: c_long = 10;
-    ALLOCATOR.stop_caching();
     mi_option_set_default(MI_OPTION_PURGE_DELAY, MILLISECONDS);
     // Otherwise the pending purge keeps the old delay, during which a replay can exhaust the memory.
     mi_collect(true);

@@ -10,7 +10,6 @@
 )]
 
 mod admin;
-mod allocator;
 mod apply;
 mod audit;
 mod backup;
