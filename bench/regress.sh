@@ -60,6 +60,9 @@ load() { "$target/release/s3load" --endpoint "http://$s3" --access "$access" --s
 keys() { # CURL-ARGUMENT...: one request for each of 300 keys, on one connection
   curl -sSf --fail-early -u "$access:$secret" "$@" "http://$http/kv/v1/$bucket/keys-$round/[100-399]"
 }
+repeated() { # PATH CURL-ARGUMENT...
+  seq "$times" | sed "s|.*|url = http://$http/kv/v1/$1|" | curl -sSf --fail-early -u "$access:$secret" "${@:2}" --config -
+}
 key_pair() { sed 's/.*"access_key":"\([^"]*\)".*"secret_key":"\([^"]*\)".*/\1:\2/'; }
 s3() { load --count "$times" "$@" --prefix "${prefix:-$round/}"; }
 
@@ -115,6 +118,8 @@ count() { # BINARY: prints one line per operation, with its instruction count
   one PUT 300 s3 --op put
   one KEY-PUT 300 keys -X PUT -d value
   one KEY-GET 300 keys
+  one GET-8 100 repeated _get -d "{\"keys\": [$(seq -s, -f "\"$bucket/keys-1/%g\"" 100 107)]}"
+  one RANGE-10 100 repeated "$bucket?prefix=keys-1/10"
   stop_server
 }
 
