@@ -162,7 +162,7 @@ fn read_text(file: &DiskPath) -> io::Result<zeroize::Zeroizing<String>> {
     if !is_private(file) {
         return text_file::read(&file.path, Syntax::Toml);
     }
-    text_file::decode(&zeroize::Zeroizing::new(file.read()?), Syntax::Toml)
+    text_file::decode(&zeroize::Zeroizing::new(file.read_short()?), Syntax::Toml)
 }
 
 /// The ring that a server starts with.

@@ -88,7 +88,7 @@ impl Authority {
             .create_dir_with_mode(&dir.path, 0o755)
             .map_err(io(&dir))?;
         let path = dir.join("ca.pem");
-        let read = |file: &DiskPath| match file.read() {
+        let read = |file: &DiskPath| match file.read_short() {
             Ok(pem) => Ok(Some(pem)),
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(cause) => Err(io(file)(cause)),

@@ -178,16 +178,17 @@ impl<'a> Download<'a> {
         'a: 'b,
     {
         Box::pin(async move {
+            let stated = StatedChecksum::from_headers(&self.headers);
+            if stated.is_none() || self.etag.is_none() {
+                self.splits_left = 0;
+            }
             let mut sink = Sink {
-                check: self.begin_check().await,
+                check: self.begin_check(stated).await,
                 written: 0,
                 out,
                 name,
                 bar,
             };
-            if sink.check.is_none() || self.etag.is_none() {
-                self.splits_left = 0;
-            }
             self.copy(&mut sink).await?;
             sink.out.flush().map_err(|cause| unwritable(name, &cause))?;
             if let Some(check) = sink.check {
@@ -223,6 +224,7 @@ impl<'a> Download<'a> {
                 Err(failure) => return Err(failure),
             }
             if self.splits_left > 0
+                && sink.check.is_some()
                 && self.size.saturating_sub(sink.written) >= MIN_SPLIT_LEN
                 && waited > GRACE + Duration::from_millis(sink.written / FAST_BYTES_PER_MS)
                 && let Ok(_turn) = READ_AHEAD.try_lock()
@@ -233,7 +235,7 @@ impl<'a> Download<'a> {
         }
     }
 
-    /// Copies until the end, or until a range fails. A single GET then retries it, and reports the error.
+    /// Copies until the end, or until a response fails. A single GET then retries it, and reports the error.
     async fn copy_ranges(&mut self, sink: &mut Sink<'_>) -> Result<(), Failure> {
         let (client, size, call) = (self.source.client, self.size, self.conditional(Method::GET));
         let first = sink.written + RANGE_LEN;
@@ -251,7 +253,8 @@ impl<'a> Download<'a> {
             while sink.written < first
                 && let Some(body) = open.as_mut()
             {
-                let Some(bytes) = client.read(body).await? else {
+                let Ok(Some(bytes)) = client.read(body).await else {
+                    *open = None;
                     return Ok(());
                 };
                 sink.write(&bytes)?;
@@ -306,8 +309,8 @@ impl<'a> Download<'a> {
 
     /// `None` if the download cannot be verified. A composite checksum costs a request per part, so it
     /// is verified only for an object that may be split.
-    async fn begin_check(&self) -> Option<DownloadCheck> {
-        let stated = StatedChecksum::from_headers(&self.headers)?;
+    async fn begin_check(&self, stated: Option<StatedChecksum>) -> Option<DownloadCheck> {
+        let stated = stated?;
         if stated.parts <= 1 {
             return Some(DownloadCheck::new(stated, Vec::new()));
         } else if self.size < MIN_SPLIT_LEN {

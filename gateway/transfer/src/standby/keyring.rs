@@ -31,7 +31,7 @@ pub async fn save(dir: &Path, ring: Option<StoredRing>) -> io::Result<Option<Pat
         (Ok(Some(stored)), Some(ring)) if covers(stored, ring) => return Ok(None),
         _ => {
             let old = dir.join(format!("{OLD_PREFIX}{}", clock::wall_ms()));
-            atomic_file::write(old.as_path(), &file.read()?, 0o600)?;
+            atomic_file::write(old.as_path(), &file.read_short()?, 0o600)?;
             Some(old)
         }
     };

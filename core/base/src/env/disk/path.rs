@@ -68,19 +68,24 @@ impl DiskPath {
         Ok(bytes)
     }
 
-    /// Reads a short text file.
-    pub fn read_to_string(&self) -> io::Result<String> {
+    /// Like `read`, but fails with `FileTooLarge` unless the file is short.
+    pub fn read_short(&self) -> io::Result<Vec<u8>> {
         if self.disk.open(&self.path, Open::Read)?.len()? > MAX_TEXT_MIB << 20 {
             let what = format!("it exceeds the limit of {MAX_TEXT_MIB} MiB");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, what));
         }
+        self.read()
+    }
+
+    /// Reads a short text file.
+    pub fn read_to_string(&self) -> io::Result<String> {
         let invalid = |_| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
                 "stream did not contain valid UTF-8",
             )
         };
-        String::from_utf8(self.read()?).map_err(invalid)
+        String::from_utf8(self.read_short()?).map_err(invalid)
     }
 }
 
