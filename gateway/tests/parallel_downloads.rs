@@ -162,6 +162,27 @@ fn slow_download_uses_several_connections_and_survives_their_failure() {
 
 #[test]
 #[ignore = "slow"]
+fn download_continues_if_its_first_response_breaks() {
+    let store = Store::start();
+    store.upload_in_parts("uneven", [7 * MIB, 13 * MIB]);
+    let breaking = Relay::start(&store.server.s3, |head| {
+        if head.contains("partNumber=") {
+            fail(501, "NotImplemented")
+        } else if head.starts_with("GET /demo/") && !head.contains("range:") {
+            Action::DelayAndCut(2 * MIB)
+        } else {
+            Action::Forward
+        }
+    });
+    // The first breaks as ranges take over. The second cannot be split, because its parts are unknown.
+    for line in ["get demo/large", "get demo/uneven"] {
+        let content = store.download(&breaking, line, "-");
+        assert!(content == store.content, "{line}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn corrupt_range_fails_the_download_and_keeps_the_old_file() {
     let store = Store::start();
     store.upload_in_parts("uneven", [7 * MIB, 13 * MIB]);

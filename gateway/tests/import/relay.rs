@@ -34,6 +34,8 @@ pub enum Action {
     StallBody,
     /// Pauses between the head and the body of the response.
     DelayBody,
+    /// Like `DelayBody`, but closes the connection after this many bytes of the body.
+    DelayAndCut(usize),
     /// Changes the last byte of the response.
     Corrupt,
 }
@@ -200,11 +202,14 @@ fn serve(
         Action::StallBody => client
             .write_all(&response[..response.len() - 1])
             .and_then(|()| hang()),
-        Action::DelayBody => {
+        Action::DelayBody | Action::DelayAndCut(_) => {
             let (head, body) = response.split_at(head_len(&response) + 4);
             client.write_all(head)?;
             std::thread::sleep(Duration::from_millis(700));
-            client.write_all(body)
+            match action {
+                Action::DelayAndCut(len) => client.write_all(&body[..len]),
+                _ => client.write_all(body),
+            }
         }
         Action::Corrupt => {
             let (last, rest) = response.split_last().unwrap();
