@@ -418,6 +418,16 @@ mod tests {
         );
     }
 
+    #[test]
+    fn oversized_certificate_is_rejected_with_its_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("tls")).unwrap();
+        let file = std::fs::File::create(dir.path().join("tls/ca.pem")).unwrap();
+        file.set_len(80 << 20).unwrap();
+        let words = Authority::open(dir.path(), NOW).err().unwrap().to_string();
+        assert!(words.contains("exceeds the limit"), "{words}");
+    }
+
     /// Clients trust the certificate, and a new key would not match it.
     #[test]
     fn lost_ca_key_is_not_replaced_silently() {
