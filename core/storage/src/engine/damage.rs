@@ -43,7 +43,9 @@ impl DamageList {
     pub fn note(&self, file: &str, what: &str, repairable: bool) {
         let mut damaged = self.damaged.lock();
         match damaged.get_mut(file) {
-            Some(known) => known.repairable &= repairable,
+            Some(known) if known.repairable && !repairable => known.repairable = false,
+            // A task that reads the file whenever it is woken would otherwise wake itself forever.
+            Some(_) => return,
             None => {
                 tracing::warn!(file, what, repairable, "damaged file");
                 let damage = DamagedFile {
@@ -58,7 +60,7 @@ impl DamageList {
         self.noted.notify_waiters();
     }
 
-    /// Resolves when damage is recorded after this call.
+    /// Resolves when new or worse damage is recorded after this call.
     pub(super) fn next(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.noted.notified())
     }
@@ -96,5 +98,27 @@ pub fn damaged(file: impl Into<String>, what: impl Into<String>) -> EngineError 
     EngineError::Damaged {
         file: file.into(),
         what: what.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn only_new_or_worse_damage_wakes_a_waiter() {
+        let list = DamageList::default();
+        let wakes = |file, repairable| {
+            let next = list.next();
+            list.note(file, "bad block", repairable);
+            next.now_or_never().is_some()
+        };
+        let woken = [true, true, false, false, true].map(|repairable| wakes("a", repairable));
+        assert_eq!(woken, [true, false, true, false, false]);
+        assert!(!list.all()[0].repairable);
+        list.note_repaired("a");
+        assert!(wakes("a", true) && wakes("b", false));
     }
 }
