@@ -6,9 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join;
 use minikv_base::env::clock;
-use minikv_cluster::kv::{Conditions, KvError, NewContent, NewVersion};
-use minikv_sim::Sim;
+use minikv_base::types::IdentityChange;
+use minikv_cluster::kv::{Conditions, IdentityView, KvError, NewContent, NewVersion};
+use minikv_proto::peer::message::Content;
+use minikv_proto::peer::{self, peer_request};
+use minikv_sim::{Delivery, Sim};
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
+use prost::Message;
 
 const GROUP: u16 = 1;
 
@@ -63,6 +67,41 @@ fn create_succeeds_although_its_first_response_is_lost() {
         };
         let (created, ()) = join(create(&world, follower, &key), heal).await;
         created.unwrap();
+    });
+}
+
+/// The first attempt cannot be applied later, because the revision only grows.
+#[test]
+fn identity_change_is_planned_again_if_another_overtakes_its_lost_attempt() {
+    Sim::new(1).run(async {
+        let world = ThreeNodes::start(1).await;
+        let (leader, [follower, _]) = world.roles(0);
+        let put = |key| IdentityChange::Put(Bytes::from_static(key), Bytes::from_static(b"x"));
+        let change = async |node, key: &'static [u8]| {
+            let (kv, plan) = (world.node(node).kv(), |_: &IdentityView<'_>| {
+                Ok(Ok::<_, KvError>((put(key), ())))
+            });
+            kv.change_identity(plan).await.unwrap();
+        };
+        change(follower, b"first").await;
+        world.net.tap(
+            |sent| match peer::Message::decode(sent.message.clone()).unwrap().content {
+                Some(Content::Request(peer::PeerRequest {
+                    what: Some(peer_request::What::Propose(_)),
+                    ..
+                })) => Delivery::Held,
+                _ => Delivery::Normal,
+            },
+        );
+        let overtake = async {
+            clock::sleep(Duration::from_millis(300)).await;
+            change(leader, b"other").await;
+            world.net.tap(|_| Delivery::Normal);
+        };
+        join(change(follower, b"second"), overtake).await;
+        let kv = world.node(leader).kv();
+        let stored = kv.identities(|view| view.get(b"second")).await.unwrap();
+        assert_eq!(stored.unwrap(), "x");
     });
 }
 

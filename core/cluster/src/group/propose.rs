@@ -28,6 +28,7 @@ use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::KvError;
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::Body;
+use minikv_state::identity;
 use minikv_storage::log::{Permit, Stream, WriteKind};
 
 use super::command::Proposal;
@@ -65,6 +66,16 @@ impl Ticket {
     }
 }
 
+/// Whether the command depends on a revision that only grows. Once one attempt is stale, a delayed
+/// earlier one is too. The revision of another opaque row returns to 0 when the row is deleted.
+fn stays_stale(body: &Body) -> bool {
+    match body {
+        Body::PutOpaque(put) => put.table == u32::from(identity::TABLE),
+        Body::ChangeBucket(_) | Body::PutTenant(_) => true,
+        _ => false,
+    }
+}
+
 impl Group {
     /// Commits a command of this node and returns its result.
     pub fn propose<'a>(
@@ -76,6 +87,7 @@ impl Group {
         Box::pin(async move {
             let is_sent_once =
                 self.peers.is_none() && matches!(body, Body::Put(_) | Body::Delete(_));
+            let stays_stale = stays_stale(&body);
             let mut proposal = Proposal::new(body, payload)?;
             let _permit = self.admit(kind, proposal.len()).await?;
             if is_sent_once {
@@ -88,6 +100,9 @@ impl Group {
                 let sent = self.send(&mut proposal, Some(&sequence), kind).await?;
                 let only_once = sent.only_once;
                 match self.settled(sent, &session)? {
+                    Some(stale @ ApplyResult::TryAgain(TryAgain::StaleEpoch(_))) if stays_stale => {
+                        return Ok(stale);
+                    }
                     // This result is not stored in the session, so a delayed earlier attempt can still be
                     // applied. A retry under a new sequence would then apply the command twice.
                     Some(ApplyResult::TryAgain(why)) if !only_once => {
