@@ -547,6 +547,28 @@ fn leases_that_do_not_end_delay_only_the_first_upload() {
     }
 }
 
+/// Shorter frames cost more wakeups and page faults.
+#[test]
+fn concurrent_runs_keep_full_frames_if_memory_allows() {
+    for (memory_mib, frame_len) in [(16 << 10, 1 << 20), (4 << 10, 512 << 10)] {
+        run(34, async move {
+            minikv_sim::set_machine(minikv_sim::Machine {
+                memory_mib,
+                cores: 2,
+            });
+            let mut options = options(6);
+            options.limits.chunk_bytes = 4 << 20;
+            let machine = Machine::ready(options).await;
+            let mut stages = Vec::new();
+            for n in 0..20 {
+                stages.push(machine.open(n, Some(LEN)).await);
+            }
+            assert_eq!(stages[19].frame_len(), frame_len);
+            assert_eq!(machine.fallbacks(), 0);
+        });
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn bodies_that_wait_for_a_lease_give_up_memory_that_others_need() {

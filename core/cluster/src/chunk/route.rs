@@ -203,6 +203,12 @@ impl RoutedStager {
         self.continue_in_log().await
     }
 
+    /// Whether the body may arrive in full frames, even if those of its chunks are shorter.
+    pub(crate) fn takes_full_frames(&self) -> bool {
+        matches!(self.route, BodyRoute::Drives(_))
+            && self.drives.has_frames_for(self.stager.store().arriving())
+    }
+
     /// Whether the body, if it is throttled, holds stripe memory that other uploads need.
     pub(crate) fn holds_scarce_memory(&self) -> bool {
         match self.route {

@@ -26,6 +26,7 @@ use crate::chunk::replicate::check_backlog;
 use crate::chunk::route::{DirectPlan, RoutedStager};
 use crate::pack::{NoPack, lease_command};
 use crate::shard::spare_stages;
+use crate::store::frames::FRAME;
 
 /// The initial reservation for a body without a declared length. It is extended as the body grows.
 const FIRST_RESERVE: u64 = 4 << 20;
@@ -382,9 +383,14 @@ pub struct StageWriter {
 }
 
 impl StageWriter {
-    /// The length of a whole frame. A body that comes in pieces of this length is not copied.
+    /// The best length for the next piece: one that is not copied, and whose memory suits the number
+    /// of uploads. It can change during a body.
     pub fn frame_len(&self) -> usize {
-        self.stager.stager().frame_len()
+        if self.stager.takes_full_frames() {
+            self.kv.inner.chunk_bytes.min(FRAME) as usize
+        } else {
+            self.stager.stager().frame_len()
+        }
     }
 
     /// Waits while too many bytes are in flight to the disk, or while packing frees space on it.

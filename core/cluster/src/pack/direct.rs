@@ -158,6 +158,10 @@ impl Drives {
         self.direct.memory.is_mostly_free()
     }
 
+    pub(crate) fn has_frames_for(&self, bodies: usize) -> bool {
+        self.direct.memory.has_frames_for(bodies)
+    }
+
     pub(crate) fn lacks_stripe_memory(&self) -> bool {
         self.direct.memory.is_exhausted()
     }

@@ -13,6 +13,8 @@ use minikv_base::env::memory;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::store::frames::FRAME;
+
 /// How long a run waits for memory before it goes to the log.
 pub(super) struct MemoryTimeout {
     /// Slow clients may hold all buffers.
@@ -134,6 +136,11 @@ impl StripeMemory {
     /// Whether a throttled run, which holds its buffer for long, may begin.
     pub(super) fn is_mostly_free(&self) -> bool {
         self.receiving.free_kib.available_permits() as u64 > self.receiving.total_kib / 4 * 3
+    }
+
+    /// Whether each of this many bodies can gather a full frame.
+    pub(super) fn has_frames_for(&self, bodies: usize) -> bool {
+        bodies as u64 * u64::from(FRAME >> 10) <= self.receiving.total_kib
     }
 
     /// True while a run waits, because the first one in line takes all that is free.

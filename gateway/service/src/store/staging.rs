@@ -30,6 +30,8 @@ pub(super) struct Staging {
     known_md5: Option<[u8; 16]>,
     /// The next frame.
     gathered: FrameBuffer,
+    /// Never grows, because the upload has reserved its memory for it.
+    frame_len: usize,
     /// The encoder leaves the bytes as they are.
     is_plain: bool,
     taken: u64,
@@ -41,6 +43,7 @@ impl Staging {
             hashers: hashers.clone(),
             md5: Md5Stream::new(hashers),
             known_md5: None,
+            frame_len: stage.frame_len(),
             stage,
             is_plain: encoder.is_plain(),
             encoder: Some(encoder),
@@ -52,7 +55,7 @@ impl Staging {
 
     /// Declares the length of the body, which only helps to choose buffers.
     pub fn expecting(mut self, len: u64) -> Staging {
-        if len >= self.stage.frame_len() as u64 {
+        if len >= self.frame_len as u64 {
             self.gathered = FrameBuffer::Later(None);
         }
         self
@@ -125,7 +128,11 @@ impl Staging {
         if let Some(moving) = self.stage.yield_buffer() {
             moving.await?;
         }
-        let frame = self.stage.frame_len();
+        if self.stage.frame_len() < self.frame_len {
+            self.frame_len = self.stage.frame_len();
+            self.hand_on_gathered().await?;
+        }
+        let frame = self.frame_len;
         // A read from a drive is slightly shorter than a frame, so gathering would copy all of its bytes.
         let needs_frames = !self.is_plain || self.known_md5.is_none();
         if !needs_frames && (frame - frame / 8..=frame).contains(&piece.len()) {
