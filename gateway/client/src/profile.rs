@@ -11,8 +11,11 @@
 //! * no error contains the arguments or the standard output of a `credential_process`.
 
 use std::collections::BTreeMap;
+use std::io::{self, PipeReader};
+use std::panic::resume_unwind;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output};
+use std::thread;
 
 use minikv_config::{Environment, Secret, text_file};
 use minikv_model::object::text::Syntax;
@@ -156,12 +159,10 @@ fn run_process(command: &str, from: &str) -> Result<ClientCredentials, Failure> 
     let Some((program, arguments)) = words.split_first() else {
         return Err(failed("is empty or has an unclosed quote"));
     };
-    // It may ask for a one-time password.
-    let done = Command::new(program)
-        .args(arguments)
-        .stdin(Stdio::inherit())
-        .output();
-    let done = done.map_err(|cause| failed(&format!("cannot run {program}: {cause}")))?;
+    let done = output_of(program, arguments).map_err(|cause| match cause.kind() {
+        io::ErrorKind::FileTooLarge => failed(&format!("printed too much: {cause}")),
+        _ => failed(&format!("cannot run {program}: {cause}")),
+    })?;
     if !done.status.success() {
         let error = String::from_utf8_lossy(&done.stderr);
         return Err(failed(&format!(
@@ -182,6 +183,25 @@ fn run_process(command: &str, from: &str) -> Result<ClientCredentials, Failure> 
         secret_key: Secret::new(required("SecretAccessKey")?),
         session_token: field("SessionToken").map(Secret::new),
         from: from.to_owned(),
+    })
+}
+
+/// Closes each output at its limit. Standard input stays open, because the program may ask for a one-time password.
+fn output_of(program: &str, arguments: &[String]) -> io::Result<Output> {
+    let ((stdout, stdout_writer), (stderr, stderr_writer)) = (io::pipe()?, io::pipe()?);
+    let mut child = Command::new(program)
+        .args(arguments)
+        .stdout(stdout_writer)
+        .stderr(stderr_writer)
+        .spawn()?;
+    let read = |mut pipe: PipeReader| text_file::read_to_end(&mut pipe, 0, text_file::MAX_MIB);
+    let stderr = thread::spawn(move || read(stderr));
+    let stdout = read(stdout);
+    let stderr = stderr.join().unwrap_or_else(|cause| resume_unwind(cause));
+    Ok(Output {
+        status: child.wait()?,
+        stdout: stdout?,
+        stderr: stderr?,
     })
 }
 
@@ -347,6 +367,11 @@ credential_process = echo '{"Version": 1, "AccessKeyId": "A",'
                 "3): locked",
             ),
             ("echo hunter2", "invalid JSON"),
+            ("head -c 20000000 /dev/zero", "the limit of 16 MiB"),
+            (
+                "sh -c 'head -c 20000000 /dev/zero >&2'",
+                "the limit of 16 MiB",
+            ),
             (
                 r#"echo '{"Version": "hunter2"}'"#,
                 "did not print Version 1",

@@ -43,7 +43,8 @@ pub fn read_argument(path: &Path, max_mib: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-fn read_to_end(source: &mut dyn Read, expected_len: u64, max_mib: u64) -> io::Result<Vec<u8>> {
+/// Like `read_bytes`, for any source.
+pub fn read_to_end(source: &mut dyn Read, expected_len: u64, max_mib: u64) -> io::Result<Vec<u8>> {
     let limit = max_mib << 20;
     if expected_len <= limit {
         // A buffer that grows would leave copies of a secret behind.

@@ -231,7 +231,7 @@ async fn finish_erasure(dir: &DiskPath) -> io::Result<()> {
 }
 
 fn read_if_present(file: &DiskPath) -> io::Result<Vec<u8>> {
-    match file.read() {
+    match file.read_short() {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         read => read,
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::env::clock;
+use minikv_config::text_file::MAX_MIB;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -64,6 +65,7 @@ impl Trusted {
         let provider = crypto_provider();
         let mut roots = RootCertStore::empty();
         if self.system {
+            check_cert_file()?;
             // Some machines have a few certificates that cannot be read.
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
@@ -82,6 +84,17 @@ impl Trusted {
         };
         verifier.connector()
     }
+}
+
+/// The library that loads the system's CAs reads this file without a limit.
+#[expect(clippy::disallowed_methods, reason = "the library reads the real disk")]
+fn check_cert_file() -> Result<(), Error> {
+    let file = std::env::var_os("SSL_CERT_FILE").and_then(|path| std::fs::metadata(path).ok());
+    if file.is_some_and(|file| file.len() > MAX_MIB << 20) {
+        let what = format!("the file in SSL_CERT_FILE exceeds the limit of {MAX_MIB} MiB");
+        return Err(Error::General(what));
+    }
+    Ok(())
 }
 
 /// Accepts any certificate. Only for a protocol that authenticates and encrypts its own responses.
