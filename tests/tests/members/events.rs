@@ -322,6 +322,56 @@ fn gateway_turns_away_from_a_replica_that_is_cut_off() {
     });
 }
 
+/// Makes a node learn of commits at half the rate at which they happen.
+fn delay_commits(net: &SimNet, node: u64) {
+    let (forwarder, mut history) = (net.clone(), BTreeMap::<_, Vec<(Instant, _)>>::new());
+    net.tap(move |sent| {
+        let mut message = peer::Message::decode(sent.message.clone()).unwrap();
+        match &mut message.content {
+            Some(Content::Request(peer::PeerRequest {
+                group,
+                what: Some(peer_request::What::Append(append)),
+                ..
+            })) if sent.to == node => {
+                let commits = history.entry(*group).or_default();
+                commits.push((clock::now(), append.committed));
+                let lag = commits[0].0.elapsed() / 2;
+                let known = commits.iter().rfind(|(at, _)| at.elapsed() >= lag);
+                append.committed = known.unwrap_or(&commits[0]).1;
+            }
+            _ => return Delivery::Normal,
+        }
+        forwarder.deliver(sent.from, sent.to, message.encode_to_vec().into());
+        Delivery::Held
+    });
+}
+
+/// Such a replica has a change for every poll, so it never seems to be cut off.
+#[test]
+#[ignore = "slow"]
+fn gateway_turns_away_from_a_replica_that_lags_steadily() {
+    Sim::new(68).run(async {
+        let (world, gateway) = start(68).await;
+        let reader = Reader::start(access(&gateway), Kv::changed).await;
+        // The gateway turns to node 3, which leads no group, and stays with it while it responds.
+        for node in [1, 2] {
+            world.net.cut(NodeId::of_gateway(1, &[5; 32]).0, node);
+        }
+        clock::sleep(ms(5_000)).await;
+        world.net.clear_cuts();
+        clock::sleep(ms(3_000)).await;
+        delay_commits(&world.net, 3);
+        let mut writes = Vec::new();
+        for number in 0..600 {
+            writes.push(write(&world, 1, vec![number.to_string().into()]).await);
+            clock::sleep(ms(25)).await;
+        }
+        let longest = reader.delays(&writes).await.pop().unwrap();
+        assert!(longest < ms(3_000), "{longest:?}");
+        world.net.tap(|_| Delivery::Normal);
+    });
+}
+
 #[test]
 fn gateway_sees_every_change_of_a_burst_that_exceeds_a_response() {
     Sim::new(67).run(async {
