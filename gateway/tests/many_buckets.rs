@@ -82,7 +82,7 @@ fn purged_buckets_share_fsyncs() {
     cli(dir, "tenant delete acme --purge --yes");
     let together = fsyncs() - before;
     assert!(
-        3 * together < 2 * one_by_one,
+        5 * together < 2 * one_by_one,
         "{together} fsyncs; one by one: {one_by_one}"
     );
     assert!(!cli(dir, "bucket ls").contains("acme-"));
