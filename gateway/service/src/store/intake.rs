@@ -24,6 +24,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use futures::TryFutureExt;
 use futures::future::try_join;
 use md5_many::Md5State;
 use minikv_base::env::task;
@@ -250,13 +251,12 @@ async fn staged(
     opening: impl Future<Output = Result<StageWriter, KvError>>,
 ) -> Result<StoredBody, IntakeError> {
     let wanted = if len > LONG_BODY { 1 } else { BEGINNING };
+    // Takes the frame length at once, while it is still the one that memory was reserved for.
+    let opening = opening.map_ok(|stage| Staging::new(stage, encoder, hashers).expecting(len));
     // Open the stage while the first bytes arrive. If opening fails, return without waiting for
     // them.
-    let (stage, first) = try_join(opening, async { Ok(payload.begin(wanted).await) }).await?;
-    Staging::new(stage, encoder, hashers)
-        .expecting(len)
-        .run(payload, first)
-        .await
+    let (staging, first) = try_join(opening, async { Ok(payload.begin(wanted).await) }).await?;
+    staging.run(payload, first).await
 }
 
 async fn undeclared<F>(
