@@ -35,9 +35,14 @@ fn oversized_file_is_rejected_with_its_limit() {
         rejected(dir, line, LIMIT);
     }
     let secure = ["ls", "--endpoint", &format!("https://{}", server.s3)];
-    let listed = minikv(dir, &secure).env("SSL_CERT_FILE", "big").output();
-    let error = text(&listed.unwrap().stderr);
-    assert!(error.contains(&format!("SSL_CERT_FILE {LIMIT}")), "{error}");
+    for file in ["big", "/dev/zero"] {
+        let listed = minikv(dir, &secure).env("SSL_CERT_FILE", file).output();
+        let error = text(&listed.unwrap().stderr);
+        assert!(
+            error.contains(&format!("SSL_CERT_FILE: it {LIMIT}")),
+            "{error}"
+        );
+    }
     let server = "server fresh --s3-addr 127.0.0.1:0 --http-addr 127.0.0.1:0";
     rejected(
         dir,

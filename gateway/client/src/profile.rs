@@ -196,11 +196,14 @@ fn output_of(program: &str, arguments: &[String]) -> io::Result<Output> {
         .spawn()?;
     let read = |mut pipe: PipeReader| text_file::read_to_end(&mut pipe, 0, text_file::MAX_MIB);
     let stderr = thread::spawn(move || read(stderr));
-    let stdout = read(stdout);
+    let stdout = match read(stdout) {
+        Ok(stdout) => stdout,
+        Err(cause) => return child.kill().and_then(|()| child.wait()).and(Err(cause)),
+    };
     let stderr = stderr.join().unwrap_or_else(|cause| resume_unwind(cause));
     Ok(Output {
         status: child.wait()?,
-        stdout: stdout?,
+        stdout,
         stderr: stderr?,
     })
 }
@@ -367,7 +370,7 @@ credential_process = echo '{"Version": 1, "AccessKeyId": "A",'
                 "3): locked",
             ),
             ("echo hunter2", "invalid JSON"),
-            ("head -c 20000000 /dev/zero", "the limit of 16 MiB"),
+            ("sh -c 'yes; exec sleep 9999'", "the limit of 16 MiB"),
             (
                 "sh -c 'head -c 20000000 /dev/zero >&2'",
                 "the limit of 16 MiB",

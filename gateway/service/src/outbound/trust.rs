@@ -2,11 +2,14 @@
 //!
 //! Always true: the server proves that it has the certificate's private key, however the certificate came to be trusted.
 
+use std::io::ErrorKind;
+use std::os::unix::fs::FileTypeExt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::env::clock;
-use minikv_config::text_file::MAX_MIB;
+use minikv_config::text_file;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -86,13 +89,17 @@ impl Trusted {
     }
 }
 
-/// The library that loads the system's CAs reads this file without a limit.
+/// The library that loads the system's CAs reads this file without a limit. A pipe cannot be read twice.
 #[expect(clippy::disallowed_methods, reason = "the library reads the real disk")]
 fn check_cert_file() -> Result<(), Error> {
-    let file = std::env::var_os("SSL_CERT_FILE").and_then(|path| std::fs::metadata(path).ok());
-    if file.is_some_and(|file| file.len() > MAX_MIB << 20) {
-        let what = format!("the file in SSL_CERT_FILE exceeds the limit of {MAX_MIB} MiB");
-        return Err(Error::General(what));
+    let path = PathBuf::from(std::env::var_os("SSL_CERT_FILE").unwrap_or_default());
+    if path
+        .metadata()
+        .is_ok_and(|file| !file.file_type().is_fifo())
+        && let Err(cause) = text_file::read_bytes(&path, text_file::MAX_MIB)
+        && cause.kind() == ErrorKind::FileTooLarge
+    {
+        return Err(Error::General(format!("SSL_CERT_FILE: {cause}")));
     }
     Ok(())
 }
