@@ -4,7 +4,7 @@
 
 Each row is one run, at a usual size or at ten times that. It shows the milliseconds in total, and per item: the client's requests, the
 gateway's consecutive round trips to the node, the node's fsyncs, the bytes sent or logged, and the CPU time of servers and command.
-A gateway has no row for a request that only nodes serve.
+A gateway has no row for a request that only nodes serve, and a recovery has no counts.
 
 The run fails if a count exceeds its entry in LIMITS. A whole run also fails if an operation or command is neither measured at two sizes
 nor listed in shared/survey_coverage.py. Needs the Python packages minio and cryptography.

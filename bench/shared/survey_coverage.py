@@ -17,7 +17,7 @@ AssumeRoleWithClientGrants GetSessionToken GetCallerIdentity watchKeys"""
 # By what measures their work.
 COVERED_ELSEWHERE = {
     "the command that calls it": "beginUpkeep upkeep deleteIdentityProvider purgePlan purgeTenant "
-    "drainDrive drives erasure flushDrives removeDrive setScheme",
+    "drainDrive drives erasure flushDrives purgeDrives recover recoveryPlan removeDrive setScheme",
     "the route that it calls": "`bucket snapshot create` `replication resync` `user delete` `watch` minio:RemoveUser minio:KeysOfLdapUser",
     "the same operation over HTTP": "grpc:Get grpc:GetMany grpc:Put grpc:Range grpc:Batch grpc:Transact grpc:Watch grpc:WatchValues",
     "PutObject, GetObject, and the CORS rules and tags of a bucket": "PostObject Website CorsPreflight S3Control",
@@ -28,9 +28,6 @@ COVERED_ELSEWHERE = {
     "restart.sh": "`server`",
     "standby.py": "compareBackup",
 }
-
-# Their work grows with the store, but only a damaged one needs them. Tests run them, but no benchmark does.
-NOT_TIMED = "`recover` `cluster recover` `drive snapshot restore` `drive purge` recover recoveryPlan purgeDrives"
 
 # Their input and output are small, or limited to a few items. `single_calls` and `single_commands` measure most of them once.
 NO_SIZE = """
@@ -83,7 +80,7 @@ def everything(node: Node) -> set[str]:
 
 def gaps(node: Node, measured: Iterable[str]) -> list[str]:
     """`measured` may include variants, such as "getKeys of plain values"."""
-    known, excused = everything(node), split(" ".join([NO_SIZE, NOT_TIMED, *COVERED_ELSEWHERE.values()]))
+    known, excused = everything(node), split(" ".join([NO_SIZE, *COVERED_ELSEWHERE.values()]))
     names = {re.findall(r"`[^`]+`|\S+", name)[0] for name in measured}
     missing = [f"{name} is neither measured nor listed in survey_coverage.py" for name in sorted(known - names - excused)]
     return missing + [f"{name} is not an operation or command" for name in sorted((names | excused) - known)]

@@ -3,6 +3,7 @@
 import json
 import random
 import re
+import shutil
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -444,6 +445,46 @@ def drive_changes(site: Site) -> None:
         site.command(name, str(fullest["id"]), is_done=is_settled)
     site.command("drive ls")
     site.command("erasure status")
+
+
+@scenario(10_000, "keys", needs_node=True)
+def lost_segment(site: Site) -> None:
+    site.fill(names(site, "data/"))
+    site.node.stop()
+    site.node.start()
+    site.fill(["data/last-write"])
+    site.node.kill()
+    max(path for path in site.node.root.glob("data/log/meta-*.seg") if b"last-write" in path.read_bytes()).unlink()
+    assert "can serve requests again" in site.recovery("recover", "--accept-loss", f"--data-dir={site.node.root}/data")
+
+
+@scenario(10_000, "keys", needs_node=True)
+def lost_majority(site: Site) -> None:
+    others = [site.lab.member(), site.lab.member()]
+    for node in others:
+        node.start(site.node.invitation())
+    until("the groups have settled", site.node.is_settled, 600, interval=1)
+    site.fill(names(site, "data/"))
+    for node in others:
+        node.kill()
+    until("the loss is noticed", lambda: site.node.run("cluster", "recover", "--lost=2,3", "--dry-run").returncode == 0, interval=1)
+    site.recovery("cluster recover", "--lost=2,3", "--yes", f"--http-endpoint=http://{site.node.http}")
+
+
+@scenario(10, "5 MiB and 1,000 keys", drives=4, needs_node=True)
+def lost_data_directory(site: Site) -> None:
+    """The purge deletes the packs of objects that were written after the snapshot."""
+    site.fill(f"data/{number}" for number in range(1000 * site.size))
+    site.command("drive snapshot set", "--interval 1s", is_done=lambda: site.node.erasure()["snapshots"]["lag_seconds"] == 0)
+    site.command("drive snapshot set", "--interval 1d")
+    del site.results["`drive snapshot set`"]
+    for path in names(site, "/data/large-"):
+        site("", f"PUT {path}", random.randbytes(5 * MIB))
+    site.node.kill()
+    shutil.rmtree(site.node.root / "data")
+    site.recovery("drive snapshot restore", *site.node.options[site.node.options.index("--data-dir") :])
+    until("the files are found", lambda: site.node.erasure()["orphan_bytes"], interval=1)
+    site.command("drive purge", "--yes", is_done=lambda: not site.node.erasure()["orphan_bytes"])
 
 
 class SingleCalls(Store):

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import astuple, dataclass
 from http.client import HTTPConnection
+from math import nan
 from queue import SimpleQueue
 from typing import Any, Self
 from urllib.parse import urlencode
@@ -186,6 +187,22 @@ class Site:
 
         label = f"`{name}` {variant}".rstrip()
         return self.measure(label, lambda: run(self.relays[0].address, self.relays[1].address), lambda: run(self.node.s3, self.node.http))
+
+    def recovery(self, name: str, *arguments: str) -> str:
+        """Measures a command and the start that follows it. Records only times, because the metrics do not span a restart."""
+
+        def cpu_seconds() -> float:
+            commands = resource.getrusage(resource.RUSAGE_CHILDREN)
+            return commands.ru_utime + commands.ru_stime + (cpu_ms(self.node) / 1000 if self.node.is_running() else 0)
+
+        cpu, began = cpu_seconds(), time.monotonic()
+        done = subprocess.run([self.lab.binary, *name.split(), *arguments], env=self.lab.environment, capture_output=True, text=True, check=False, timeout=900)
+        assert done.returncode == 0, f"minikv {name}: {done.stdout[-1000:]}{done.stderr[-1000:]}"
+        if not self.node.is_running():
+            self.node.launch()
+        self.node.wait_until_ready()
+        self.results[f"`{name}`"] = Work(nan, nan, nan, nan, 1000 * (cpu_seconds() - cpu), 1000 * (time.monotonic() - began))
+        return done.stdout
 
     def follow(self, name: str, url: str, event: bytes, cause: Callable[[], object] = lambda: None) -> None:
         """Opens a stream, calls `cause`, and reads until `event` has occurred once for each item."""
