@@ -241,7 +241,7 @@ impl Signed {
         }
         let mut headers = self.header_map();
         let chunks = signer
-            .sign(&method, &uri, &mut headers, &word, now)
+            .sign_chunked(&method, &uri, &mut headers, &word, now)
             .unwrap();
         for name in ["x-amz-date", "x-amz-content-sha256", "authorization"] {
             self.header(name, headers[name].to_str().unwrap());

@@ -163,7 +163,9 @@ impl<'a> Call<'a> {
             }
         }
         let sign = |headers: &mut HeaderMap, word: &str| {
-            signer.sign(&self.method, &uri, headers, word, now).unwrap()
+            signer
+                .sign_chunked(&self.method, &uri, headers, word, now)
+                .unwrap()
         };
         let headers = &mut self.headers;
         match self.payload {

@@ -41,7 +41,7 @@ fn signer() -> ChunkSigner {
         service: "s3",
     };
     signer
-        .sign(
+        .sign_chunked(
             &Method::PUT,
             &Uri::from_static("/b/k"),
             &mut headers,

@@ -31,8 +31,6 @@ impl Signer<'_> {
     /// Adds `x-amz-date`, `x-amz-content-sha256` and `authorization`. All other headers are signed,
     /// except those that proxies change, such as `user-agent`. `host` must be present. `payload` is
     /// the hex SHA-256 of the body, or a keyword such as `UNSIGNED-PAYLOAD`.
-    ///
-    /// The returned signer signs the chunks of a streaming body.
     pub fn sign(
         &self,
         method: &Method,
@@ -40,7 +38,7 @@ impl Signer<'_> {
         headers: &mut HeaderMap,
         payload: &str,
         unix_seconds: u64,
-    ) -> Result<ChunkSigner, SignError> {
+    ) -> Result<V4Signature, SignError> {
         let uri = canonical_uri(uri)?;
         let (to_add, signature) =
             self.instructions(method, &uri, headers, payload, None, unix_seconds)?;
@@ -49,6 +47,19 @@ impl Signer<'_> {
             value.set_sensitive(header.sensitive() || header.name() == AUTHORIZATION);
             headers.insert(header.name(), value);
         }
+        Ok(signature)
+    }
+
+    /// Like `sign`. The returned signer signs the chunks of a streaming body.
+    pub fn sign_chunked(
+        &self,
+        method: &Method,
+        uri: &Uri,
+        headers: &mut HeaderMap,
+        payload: &str,
+        unix_seconds: u64,
+    ) -> Result<ChunkSigner, SignError> {
+        let signature = self.sign(method, uri, headers, payload, unix_seconds)?;
         let amz_date = dates::amz_date(unix_seconds);
         let scope = SigningScope {
             date: amz_date[..8].to_owned(),

@@ -153,7 +153,7 @@ fn chunks_and_trailers_are_signed_as_in_the_documentation() {
         };
         let uri = Uri::from_static("/examplebucket/chunkObject.txt");
         let mut signer = DOCS
-            .sign(&Method::PUT, &uri, &mut headers, payload, DAY)
+            .sign_chunked(&Method::PUT, &uri, &mut headers, payload, DAY)
             .unwrap();
         let seed = signature(&headers);
         let chunks: Vec<_> = chunks
