@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Compares the CPU time of two binaries for a restart, a backup, a restore, an import and packing, in alternating rounds.
+# Compares the CPU time of two binaries for a restart, a backup, a restore, an import and packing.
 #   bench/run.sh bulk BEFORE AFTER [ROUNDS]     default: 5 rounds
-# The store has 20,000 objects of 1 KiB and 1,000 of 256 KiB. Each figure adds the command's time to the server's, and is the median of the rounds.
+# The store has 20,000 objects of 1 KiB and 1,000 of 256 KiB. Each figure adds the command's time to the server's, and is the mean of the rounds.
+# Both binaries run at the same time, so that a change in the machine's speed affects them equally.
 set -euo pipefail
 before=$(realpath "$1") after=$(realpath "$2") rounds=${3:-5}
 MINIKV_BINARY=$after
 # shellcheck source=bench/shared/shell.sh
 source "$(dirname "$0")/shared/shell.sh"
-take_ports 6
+take_ports 12
 export MINIKV_FROM_ACCESS_KEY=$MINIKV_ROOT_ACCESS_KEY MINIKV_FROM_SECRET_KEY=$MINIKV_ROOT_SECRET_KEY
 
 fill() {
@@ -15,8 +16,7 @@ fill() {
   s3load --bucket bench --op put --size 256KiB --concurrency 8 --count 1000 --prefix large/
 } >/dev/null
 
-side=before
-record() { echo "$2" >>"$dir/$side.$1"; } # NAME MILLISECONDS
+record() { echo "$2" >>"$dir/$1.ms"; } # NAME MILLISECONDS
 measure() { # NAME ARGUMENT...
   local TIMEFORMAT='%3U %3S' began spent
   began=$(ticks)
@@ -25,7 +25,9 @@ measure() { # NAME ARGUMENT...
   record "$1" $((spent + ($(ticks) - began) * 10))
 }
 
-one_round() {
+one_round() { # BINARY SIDE FIRST-PORT: call it in a subshell
+  bin=$1 dir=$dir/$2
+  use_port "$3"
   rm -rf "$dir"/{backup,restored,imported,drives}
   start_server
   fill
@@ -50,12 +52,16 @@ one_round() {
   kill_server
 }
 
+mkdir "$dir"/{before,after}
 for _ in $(seq "$rounds"); do
-  side=before bin=$before one_round
-  side=after bin=$after one_round
+  one_round "$before" before "$port" &
+  first=$!
+  one_round "$after" after $((port + 6)) &
+  wait $!
+  wait $first
 done
-median() { sort -n "$dir/$1" | sed -n "$(((rounds + 1) / 2))p"; }
+mean() { awk '{ sum += $1 } END { print sum / NR }' "$dir/$1.ms"; }
 for name in restart backup restore import packing; do
-  awk -v name=$name -v before="$(median "before.$name")" -v after="$(median "after.$name")" \
+  awk -v name=$name -v before="$(mean "before/$name")" -v after="$(mean "after/$name")" \
     'BEGIN { printf "%-8s %6d ms before, %6d ms after: %.2f times\n", name, before, after, after / before }'
 done
