@@ -105,8 +105,8 @@ fn member_out_of_reserved_space_catches_up_once_space_is_freed() {
 }
 
 /// A member's fsyncs hang for half a minute. Within seconds, other members lead its groups, and
-/// reads and writes continue through them. Its own clients' writes are rejected immediately, and
-/// their reads are served by the others. Afterwards it catches up.
+/// reads and writes continue through them, including those of its own clients. Afterwards it
+/// catches up.
 #[test]
 #[ignore = "slow"]
 fn node_with_a_stalled_disk_forwards_its_writes() {

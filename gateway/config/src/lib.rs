@@ -254,7 +254,7 @@ documented! {
         pub trial: bool,
         /// URL of the Vault or OpenBao server whose transit engine protects the key ring, such as https://vault.example.org:8200.
         ///
-        /// Proxies and redirects are not used. See docs/operations/key-management.md.
+        /// Proxies are not used. See docs/operations/key-management.md.
         pub vault_addr: Option<String>,
         /// Allows an http:// vault-addr on another machine. Master keys and Vault's token then cross the network in plain text.
         pub vault_allow_plaintext: bool,

@@ -62,7 +62,7 @@ enum ClusterCommand {
     Undrain(NodeArgs),
     /// Keep a node's data from being rebuilt on other nodes while it is down
     #[command(
-        after_help = "Examples:\n  minikv cluster maintenance 3\n  minikv cluster maintenance 3 --end\n\nOtherwise the replicas and drives of a node that has been down for 30 minutes (store.rebuild-after-seconds) are rebuilt elsewhere. A rebuild that has already begun continues."
+        after_help = "Examples:\n  minikv cluster maintenance 3\n  minikv cluster maintenance 3 --end\n\nOtherwise the replicas and drives of a node that has been down for store.rebuild-after-seconds are rebuilt elsewhere. A rebuild that has already begun continues."
     )]
     Maintenance {
         #[command(flatten)]

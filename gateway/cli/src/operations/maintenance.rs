@@ -63,7 +63,7 @@ Examples:
   minikv compact
 
 Reclaims all garbage on the node that you connect to. The server compacts automatically once garbage exceeds a quarter of the live data, \
-and earlier as the disk fills. Deleted and overwritten objects become garbage after 15 minutes (`store.release-after-seconds`), or much \
+and earlier as the disk fills. Deleted and overwritten objects become garbage after `store.release-after-seconds`, or much \
 sooner on a nearly full disk; the command reports how much is still pending.")]
 pub struct CompactArgs {
     #[command(flatten)]

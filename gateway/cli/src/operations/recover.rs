@@ -25,7 +25,7 @@ Examples:
   minikv recover --group 3 --accept-loss
 
 Stop the server first. The server or `minikv status` reports when this command is needed and why.
-The loss consists of complete, acknowledged requests; all other data is unchanged.
+The loss consists of acknowledged requests. A transaction that spans groups may be left incomplete.
 Copy the data directory before you accept the loss.";
 
 #[derive(Args, Debug)]
