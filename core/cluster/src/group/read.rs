@@ -68,6 +68,8 @@ pub(crate) enum ReadIndexError {
     Refused(String),
     #[error("the leader returned no read index")]
     NoIndex,
+    #[error("the replica has stopped: {0}")]
+    Stopped(String),
 }
 
 type IndexFuture = BoxFuture<'static, Result<u64, ReadIndexError>>;
@@ -231,7 +233,7 @@ impl Group {
                 Ok(index) => return Ok(index),
                 Err(error) => {
                     minikv_base::planted!("read-gives-up-with-another" => return Err(self.unavailable(&error)));
-                    if clock::now() >= deadline {
+                    if clock::now() >= deadline || raft.stop_reason().is_some() {
                         return Err(self.unavailable(&error));
                     }
                     // Retry, because another read may have started this round, and a round for a
@@ -299,6 +301,10 @@ struct ReadIndexClient {
 impl ReadIndexClient {
     async fn index(self, deadline: Instant) -> Result<u64, ReadIndexError> {
         loop {
+            // After a takeover or a repair, reads of the new Raft instance wait for this round.
+            if let Some(why) = self.raft.stop_reason() {
+                return Err(ReadIndexError::Stopped(why));
+            }
             let leader = self.raft.leader();
             let attempt = async {
                 let index = match leader {

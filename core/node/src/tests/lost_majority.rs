@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_base::env::{Env, clock};
+use minikv_base::env::{Env, clock, task};
 use minikv_base::types::Bucket;
 use minikv_sim::{Poller, PowerCut, Scope, SimDisk, SimNet, run};
 
@@ -311,4 +311,28 @@ fn two_of_five_nodes_recover_with_the_data_of_both() {
         world.until_all_lie_on(&[1, 4, 1001]).await;
         world.check(4, &bucket, 0..15).await;
     });
+}
+
+/// The earlier read waits for the lost leader, through the Raft instance that the takeover stops.
+#[test]
+fn read_after_a_takeover_does_not_wait_for_an_earlier_one() {
+    for seed in 0..6 {
+        run(seed, async move {
+            let mut world = World::start(seed, 3).await;
+            make_bucket(&world.node(1).kv(), "b").await;
+            clock::sleep(Duration::from_secs(3)).await;
+            (1..=3).for_each(|node| world.kill(node));
+            let last = 1 + seed % 3;
+            world.run(last).await.unwrap();
+            let (node, kv) = (world.node(last), world.node(last).kv());
+            let earlier = task::spawn(async move { kv.bucket("b").await });
+            clock::sleep(Duration::from_millis(300 * (seed / 3))).await;
+
+            assert_eq!(node.take_over_own_groups().await.unwrap(), []);
+            let began = clock::now();
+            assert!(node.kv().bucket("b").await.unwrap().is_some());
+            assert!(began.elapsed() < Duration::from_secs(2), "seed {seed}");
+            earlier.abort();
+        });
+    }
 }
