@@ -1,8 +1,9 @@
 """Checks that memory, descriptors, CPU per operation and restart time do not grow with the bytes stored.
 
 The load is paced so that the target number of segments is reached at the end. All nodes are then killed under load and restarted, and
-every object is read. A cluster reports the figures of its worst node, except for CPU and segments, which are totals.
-The default run needs about 18 GiB of disk. The exit status is 1 if a limit is exceeded.
+every object is read. The speed of a machine drifts, so the CPU cost of the last tenth is compared with that of a new store, which gets the
+same load at the same time. A cluster reports the figures of its worst node, except for CPU and segments, which are totals.
+The default run needs about 20 GiB of disk. The exit status is 1 if a limit is exceeded.
 """
 
 import argparse
@@ -16,8 +17,9 @@ import sys
 import tempfile
 import threading
 import time
-from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
-from contextlib import suppress
+from collections.abc import Iterator
+from concurrent.futures import FIRST_EXCEPTION, Future, ThreadPoolExecutor, wait
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -43,9 +45,8 @@ from shared.soak_load import (
 
 MAX_RSS_GROWTH_MIB = 32
 MAX_DESCRIPTORS = 1024
-MAX_CPU_GROWTH_PERCENT = 25
-# Limited, because a busy server also slows down the clients that share its cores.
-MAX_MACHINE_SLOWDOWN = 1.3
+# A new store reads from its caches, and has little to merge or compact. That alone makes it cheaper.
+MAX_CPU_GROWTH_PERCENT = 40
 MAX_RESTART_SECONDS = 2
 # The caches are small so that they cannot mask memory growth.
 CACHES_MIB = {"OVERLAY": 8, "BLOCK_CACHE": 8}
@@ -99,43 +100,90 @@ class Sample:
     seconds: float
     operations: int
     cpu_seconds: float
-    client_cpu_seconds: float
     rss_mib: list[float]
     descriptors: int
     segments: int
 
 
-def apply_load(nodes: list[Node], clients: list[Client], options: argparse.Namespace) -> list[Sample]:
-    """Runs the clients until the duration has elapsed and there are enough segments, then kills all nodes under load."""
-    live_bytes = options.segments * options.segment_mib * MIB * SEGMENT_FILL / min(len(nodes), REPLICAS)
-    rate = live_bytes / NET_BYTES_PER_OPERATION / options.seconds
-    print(f"{len(nodes)} node(s): {rate:.0f} operations per second for {options.seconds} s", flush=True)
-    began, stop = time.monotonic(), threading.Event()
+@dataclass
+class Store:
+    nodes: list[Node]
+    clients: list[Client]
 
-    def sample() -> Sample:
+    def sample(self, seconds: float) -> Sample:
         return Sample(
-            time.monotonic() - began,
-            sum(client.operations for client in clients),
-            sum(cpu_seconds(node.pid()) for node in nodes),
-            sum(client.cpu_seconds for client in clients),
+            seconds,
+            sum(client.operations for client in self.clients),
+            sum(cpu_seconds(node.pid()) for node in self.nodes),
             # Without the pages of the executable, which the kernel may evict meanwhile.
-            [memory_mib(node.pid(), "RssAnon") for node in nodes],
-            max(node.descriptors() for node in nodes),
-            sum(node.segments() for node in nodes),
+            [memory_mib(node.pid(), "RssAnon") for node in self.nodes],
+            max(node.descriptors() for node in self.nodes),
+            sum(node.segments() for node in self.nodes),
         )
 
-    samples = [sample()]
-    with ThreadPoolExecutor(len(clients)) as pool:
-        running = [pool.submit(client.run, len(clients) / rate, stop) for client in clients]
+
+@contextmanager
+def new_store(count: int, home: Path, options: argparse.Namespace) -> Iterator[Store]:
+    settings = {f"{name}_MIB": mib for name, mib in CACHES_MIB.items()} | {"SEGMENT_MIB": options.segment_mib}
+    # Ensures that releases and compaction also occur in the first tenth of the run.
+    settings["RELEASE_AFTER_SECONDS"] = max(1, options.seconds // 120)
+    env = {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET} | {f"MINIKV_STORE_{name}": str(value) for name, value in settings.items()}
+    port = free_port(10 * count)
+    home.mkdir()
+    nodes = [Node(options.binary, home / f"node-{number}", port + 10 * number, env) for number in range(count)]
+    try:
+        if count > 1:
+            form_cluster(nodes)
+        for node in nodes:
+            if count > 1:
+                node.environment["MINIKV_ADVERTISE_ADDR"] = node.rpc
+            node.launch("--quiet")
+        for node in nodes:
+            node.wait_until_ready()
+        Connection(nodes[0].port).call("PUT", BUCKET)
+        yield Store(nodes, [Client(number, nodes[number % count].port) for number in range(CLIENTS)])
+    finally:
+        for node in nodes:
+            node.kill()
+
+
+def cpu_ms_per_operation(first: Sample, last: Sample) -> float:
+    return 1000 * (last.cpu_seconds - first.cpu_seconds) / max(1, last.operations - first.operations)
+
+
+def apply_load(store: Store, control: Store, options: argparse.Namespace) -> tuple[list[Sample], tuple[float, float]]:
+    """Loads the store until it has enough segments, and both stores for the last tenth. Then kills all nodes under load.
+
+    Returns the store's samples, and the CPU cost of both in the last tenth.
+    """
+    live_bytes = options.segments * options.segment_mib * MIB * SEGMENT_FILL / min(len(store.nodes), REPLICAS)
+    rate = live_bytes / NET_BYTES_PER_OPERATION / options.seconds
+    print(f"{len(store.nodes)} node(s): {rate:.0f} operations per second for {options.seconds} s", flush=True)
+    began, stop, tenth = time.monotonic(), threading.Event(), options.seconds / 10
+    samples = [store.sample(0)]
+    running: list[Future[None]] = []
+
+    def add_sample() -> None:
+        for failed in wait(running, tenth / 20, FIRST_EXCEPTION).done:
+            failed.result()
+        samples.append(last := store.sample(time.monotonic() - began))
+        if len(samples) % 20 == 1:
+            cost = cpu_ms_per_operation(samples[-21], last)
+            print(f"  {last.seconds:5.0f} s  {last.operations:7} operations at {cost:.2f} ms  {last.segments:6} segments  memory {max(last.rss_mib):.0f} MiB", flush=True)
+
+    with ThreadPoolExecutor(2 * CLIENTS) as pool:
         try:
-            while samples[-1].seconds < options.seconds * (1 if samples[-1].segments >= options.segments else 2):
-                for failed in wait(running, options.seconds / 200, FIRST_EXCEPTION).done:
-                    failed.result()
-                samples.append(last := sample())
-                if len(samples) % 20 == 0:
-                    print(f"  {last.seconds:5.0f} s  {last.operations:7} operations  {last.segments:6} segments  memory {max(last.rss_mib):.0f} MiB", flush=True)
+            running += [pool.submit(client.run, CLIENTS / rate, stop) for client in store.clients]
+            while samples[-1].seconds < tenth * (9 if samples[-1].segments >= options.segments else 19):
+                add_sample()
+            first, control_first = samples[-1], control.sample(0)
+            running += [pool.submit(client.run, CLIENTS / rate, stop) for client in control.clients]
+            while samples[-1].seconds < first.seconds + tenth:
+                add_sample()
+            costs = cpu_ms_per_operation(first, samples[-1]), cpu_ms_per_operation(control_first, control.sample(tenth))
         finally:
             # The clients are not stopped first, so that requests are in flight.
+            nodes = store.nodes + control.nodes
             for node in nodes:
                 if node.process:
                     node.process.send_signal(signal.SIGSTOP)
@@ -145,7 +193,7 @@ def apply_load(nodes: list[Node], clients: list[Client], options: argparse.Names
                 node.kill()
     for client in running:
         client.result()
-    return samples
+    return samples, costs
 
 
 def restart(nodes: list[Node]) -> float:
@@ -164,30 +212,20 @@ def restart(nodes: list[Node]) -> float:
     return time.monotonic() - began
 
 
-def cpu_ms_per_operation(samples: list[Sample]) -> tuple[float, float]:
-    """Returns the cost of the nodes and that of the clients."""
-    first, last = samples[0], samples[-1]
-    scale = 1000 / max(1, last.operations - first.operations)
-    return scale * (last.cpu_seconds - first.cpu_seconds), scale * (last.client_cpu_seconds - first.client_cpu_seconds)
-
-
 def final_rss_mib(samples: list[Sample]) -> list[float]:
     """Returns the median of each node's last five samples."""
     return [statistics.median(of_node) for of_node in zip(*(sample.rss_mib for sample in samples[-5:]), strict=True)]
 
 
-def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -> bool:
+def judge(samples: list[Sample], costs: tuple[float, float], restart_seconds: float, wanted_segments: int) -> bool:
     """Prints each figure next to its limit. Returns whether all limits are met."""
     end = samples[-1]
     first = [sample for sample in samples if sample.seconds <= end.seconds / 10]
-    last = [sample for sample in samples if sample.seconds >= end.seconds * 9 / 10]
-    rss, rss_end = max(zip(final_rss_mib(first), final_rss_mib(last), strict=True), key=lambda pair: pair[1] - pair[0])
+    rss, rss_end = max(zip(final_rss_mib(first), final_rss_mib(samples), strict=True), key=lambda pair: pair[1] - pair[0])
     caches = sum(CACHES_MIB.values())
-    (cpu, client_cpu), (cpu_end, client_cpu_end) = cpu_ms_per_operation(first), cpu_ms_per_operation(last)
-    # The clients' work is constant, so a rise in their cost means that the machine itself became slower.
-    machine_slowdown = min(max(1, client_cpu_end / client_cpu), MAX_MACHINE_SLOWDOWN)
-    cpu_growth = 100 * (cpu_end / cpu / machine_slowdown - 1)
-    cpu_figure = f"{cpu_growth:+.0f} % ({cpu:.2f} to {cpu_end:.2f} ms, divided by the machine's slowdown of {machine_slowdown:.2f})"
+    cpu, control_cpu = costs
+    cpu_growth = 100 * (cpu / control_cpu - 1)
+    cpu_figure = f"{cpu_growth:+.0f} % ({control_cpu:.2f} to {cpu:.2f} ms)"
     descriptors = max(sample.descriptors for sample in samples)
     rows = [
         (end.segments >= wanted_segments, "segments", f"{end.segments}", f"at least {wanted_segments}"),
@@ -207,37 +245,19 @@ def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -
 
 
 def soak(count: int, home: Path, options: argparse.Namespace) -> bool:
-    settings = {f"{name}_MIB": mib for name, mib in CACHES_MIB.items()} | {"SEGMENT_MIB": options.segment_mib}
-    # Ensures that releases and compaction also occur in the first tenth of the run.
-    settings["RELEASE_AFTER_SECONDS"] = max(1, options.seconds // 120)
-    env = {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET} | {f"MINIKV_STORE_{name}": str(value) for name, value in settings.items()}
-    port = free_port(10 * count)
-    nodes = [Node(options.binary, home / f"node-{number}", port + 10 * number, env) for number in range(count)]
-    clients = [Client(number, nodes[number % count].port) for number in range(CLIENTS)]
     try:
-        if count > 1:
-            form_cluster(nodes)
-        for node in nodes:
-            if count > 1:
-                node.environment["MINIKV_ADVERTISE_ADDR"] = node.rpc
-            node.launch("--quiet")
-        for node in nodes:
-            node.wait_until_ready()
-        Connection(nodes[0].port).call("PUT", BUCKET)
-        samples = apply_load(nodes, clients, options)
-        is_within_limits = judge(samples, restart(nodes), options.segments)
-        with ThreadPoolExecutor(CLIENTS) as pool:
-            objects = sum(pool.map(Client.verify, clients))
-        retries = sum(client.connection.retries for client in clients)
-        print(f"ok    {objects} objects verified after the kill; {samples[-1].operations} operations, {retries} retries after a 503")
+        with new_store(count, home / "store", options) as store, new_store(count, home / "control", options) as control:
+            samples, costs = apply_load(store, control, options)
+            is_within_limits = judge(samples, costs, restart(store.nodes), options.segments)
+            with ThreadPoolExecutor(CLIENTS) as pool:
+                objects = sum(pool.map(Client.verify, store.clients))
     except (AssertionError, BenchError, subprocess.CalledProcessError) as error:
         print(f"FAIL  {error}")
-        for log in sorted(home.glob("*.log")):
-            print(f"--- {log.name}", *log.read_text(errors="replace").splitlines()[-10:], sep="\n")
+        for log in sorted(home.glob("*/*.log")):
+            print(f"--- {log.relative_to(home)}", *log.read_text(errors="replace").splitlines()[-10:], sep="\n")
         return False
-    finally:
-        for node in nodes:
-            node.kill()
+    retries = sum(client.connection.retries for client in store.clients)
+    print(f"ok    {objects} objects verified after the kill; {samples[-1].operations} operations, {retries} retries after a 503")
     return is_within_limits
 
 
@@ -260,7 +280,7 @@ def main() -> int:
     parser.add_argument("--segment-mib", type=positive, default=1, help="store.segment-mib")
     options = parser.parse_args()
     parent = os.environ.get("MINIKV_BENCH_DIR", tempfile.gettempdir())
-    needed, free = int(options.segments * options.segment_mib * 1.6) + 2048, shutil.disk_usage(parent).free // MIB
+    needed, free = int(options.segments * options.segment_mib * 1.8) + 2048, shutil.disk_usage(parent).free // MIB
     if not os.access(options.binary, os.X_OK):
         parser.error(f"{options.binary} does not exist; run cargo build --release -p minikv")
     if free < needed:

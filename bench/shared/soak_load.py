@@ -84,7 +84,6 @@ class Client:
         # The key of the write in flight, and its new value (None for a delete).
         self.in_flight: tuple[str, Version | None] | None = None
         self.operations = 0
-        self.cpu_seconds = 0.0
 
     def run(self, interval: float, stop: threading.Event) -> None:
         """Runs one operation per interval until `stop` is set. A call that fails after that was interrupted by the kill."""
@@ -97,7 +96,6 @@ class Client:
                 if not stop.is_set():
                     raise
             self.operations += 1
-            self.cpu_seconds = time.thread_time()
 
     def operate(self) -> None:
         kinds: list[int | str] = [*NEW_OBJECTS, "overwrite", "delete", "get"]
