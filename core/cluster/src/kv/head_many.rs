@@ -64,7 +64,7 @@ impl Kv {
                     .map(|found| shown.choose(found?))
                     .collect());
             }
-            if !self.records_transactions() {
+            if !self.router().confirm_orders_transactions().await? {
                 // No reservation could make another attempt succeed.
                 let mut each = Vec::with_capacity(keys.len());
                 for (key, found) in keys.iter().zip(found) {

@@ -114,7 +114,7 @@ impl Kv {
                     max as usize,
                 ));
             }
-            if !self.records_transactions() {
+            if !self.router().confirm_orders_transactions().await? {
                 // No reservation could make another attempt succeed.
                 return Box::pin(self.list_bounded(bucket, request)).await;
             }

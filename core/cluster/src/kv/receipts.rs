@@ -13,7 +13,7 @@ use minikv_base::ids::BucketId;
 use minikv_base::types::{IdempotentRequest, KvError, Receipt, RequestId};
 use minikv_proto::row;
 use minikv_state::apply_result::ApplyResult;
-use minikv_state::cluster_version::{ClusterVersion, VersionRow};
+use minikv_state::cluster_version::ClusterVersion;
 use minikv_state::entry::Body;
 use minikv_state::receipts;
 use minikv_storage::log::WriteKind;
@@ -88,8 +88,7 @@ impl Kv {
             let (cache, deadline) = (&self.router().cluster_cache, clock::now() + RAISE_TIMEOUT);
             while !cache.may_write(version) {
                 // The cache may lag behind group 0.
-                let row = self.router().directory()?.query(VersionRow::read).await?;
-                cache.learn_version(row.version());
+                self.router().reload_version().await?;
                 if self.is_clustered() || clock::now() >= deadline {
                     break;
                 }

@@ -370,12 +370,16 @@ impl Planner<'_> {
                 return Err(KvError::Unavailable(moved).into());
             };
             let (kind, keys) = (part.kind(), part.keys());
-            let age_ms = contender.age_in_entries(self.kv.router());
+            // A sequence is part of a batch, not a client's transaction.
+            let age_ms = if self.is_sequence() {
+                0
+            } else {
+                contender.age_in_entries(self.kv.router()).await?
+            };
             let body = Body::Transact(wire::Transact {
                 part: Some(wire::TxnPart {
                     is_sequence: self.is_sequence(),
-                    // A sequence is part of a batch, not a client's transaction.
-                    age_ms: if self.is_sequence() { 0 } else { age_ms },
+                    age_ms,
                     ..part.part
                 }),
             });

@@ -132,6 +132,24 @@ impl Router {
         self.has_version(ClusterVersion::V20)
     }
 
+    /// Like `orders_transactions`, but never outdated. A node that has just restarted may know only
+    /// an earlier version.
+    pub(crate) async fn confirm_orders_transactions(&self) -> Result<bool, KvError> {
+        if !self.orders_transactions() && self.directory()?.peers.is_some() {
+            self.reload_version().await?;
+        }
+        Ok(self.orders_transactions())
+    }
+
+    /// Learns the cluster version from a linearizable read of group 0.
+    pub(crate) fn reload_version(&self) -> BoxFuture<'_, Result<(), KvError>> {
+        Box::pin(async move {
+            let row = self.directory()?.query(VersionRow::read).await?;
+            self.cluster_cache.learn_version(row.version());
+            Ok(())
+        })
+    }
+
     /// Unlike `may_write`, this does not make a single node raise its version, which would prevent a
     /// rollback.
     pub(crate) fn has_version(&self, version: ClusterVersion) -> bool {

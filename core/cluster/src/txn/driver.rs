@@ -111,7 +111,7 @@ where
             Some(turn) => turn,
             None => turn.insert(Arc::new(router.key_queues.wait_for(keys_of(&parts)).await)),
         };
-        let age_ms = contender.age_in_entries(router);
+        let age_ms = contender.age_in_entries(router).await?;
         parts
             .values_mut()
             .for_each(|part| part.part.age_ms = age_ms);

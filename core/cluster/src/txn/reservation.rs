@@ -53,12 +53,9 @@ impl Default for Contender {
 
 impl Contender {
     /// The value for `TxnPart::age_ms`.
-    pub(crate) fn age_in_entries(&self, router: &Router) -> u64 {
-        if router.orders_transactions() {
-            self.age_ms
-        } else {
-            0
-        }
+    pub(crate) async fn age_in_entries(&self, router: &Router) -> Result<u64, KvError> {
+        let is_recorded = router.confirm_orders_transactions().await?;
+        Ok(if is_recorded { self.age_ms } else { 0 })
     }
 
     /// Waits until `blocker` has left the group. `keys` are those that the request needs there.

@@ -20,7 +20,7 @@ struct Running {
     scope: Scope,
 }
 
-struct World {
+pub(super) struct World {
     net: SimNet,
     founders: u64,
     disks: BTreeMap<u64, SimDisk>,
@@ -30,7 +30,7 @@ struct World {
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 impl World {
-    async fn start(seed: u64, founders: u64) -> World {
+    pub(super) async fn start(seed: u64, founders: u64) -> World {
         let disks = (1..=founders).map(|node| (node, simulated::disk(seed * 100 + node)));
         let mut world = World {
             net: SimNet::new(seed),
@@ -47,7 +47,7 @@ impl World {
         world
     }
 
-    async fn run(&mut self, this: u64) -> Result<(), StartError> {
+    pub(super) async fn run(&mut self, this: u64) -> Result<(), StartError> {
         let disk = self
             .disks
             .entry(this)
@@ -76,14 +76,14 @@ impl World {
         Ok(())
     }
 
-    fn kill(&mut self, node: u64) {
+    pub(super) fn kill(&mut self, node: u64) {
         let dead = self.running.remove(&node).unwrap();
         dead.scope.kill();
         let disk = self.disks.get_mut(&node).unwrap();
         *disk = disk.after_kill();
     }
 
-    fn node(&self, node: u64) -> &Arc<Node> {
+    pub(super) fn node(&self, node: u64) -> &Arc<Node> {
         &self.running[&node].node
     }
 

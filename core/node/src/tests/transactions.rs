@@ -17,8 +17,10 @@ use minikv_cluster::kv::{
     VersionSelector, WholeChanges,
 };
 use minikv_sim::{LinkConditions, Poller, run};
+use minikv_state::txn_order;
 
 use super::cluster::Nodes;
+use super::lost_majority::World;
 use super::single_node::{make_bucket, new, put};
 
 const GROUPS: [GroupId; 2] = [GroupId(1), GroupId(2)];
@@ -428,5 +430,33 @@ fn reader_of_a_prefix_skips_other_changes_and_misses_none_of_its_own() {
             ],
             [2, 100, 6_002]
         );
+    });
+}
+
+/// Until it has a majority again, a restarted node has only the rows of its last checkpoint, which
+/// may predate the cluster version.
+#[test]
+fn transaction_that_begins_right_after_a_restart_is_recorded_for_readers() {
+    run(1, async {
+        let mut world = World::start(1, 3).await;
+        let bucket = make_bucket(&world.node(1).kv(), "b").await;
+        (1..=3).for_each(|node| world.kill(node));
+        world.run(1).await.unwrap();
+        let (node, kv) = (world.node(1).clone(), world.node(1).kv());
+        assert!(!kv.records_transactions());
+
+        let writes = (0..8).map(|key| write(&bucket, &key.to_string().into(), Some(1)));
+        let writes = writes.collect();
+        let written = task::spawn(async move { kv.transact(Vec::new(), writes).await });
+        clock::sleep(Duration::from_millis(100)).await;
+        for other in [2, 3] {
+            world.run(other).await.unwrap();
+        }
+        written.await.unwrap().unwrap();
+        for id in GROUPS {
+            let group = node.router.groups.get(id).unwrap();
+            let stamp = group.query(|view| txn_order::stamp(view, &[bucket.id]));
+            assert!(stamp.await.unwrap().prepared.is_some(), "{id}");
+        }
     });
 }
