@@ -26,6 +26,10 @@ source "$here/../containers/polling.sh"
 SOON_SECONDS=120 SOON_INTERVAL=0.3
 run() { "$@" >"$(basename "$1").log" 2>&1 & }
 
+# The first process of each pod. The compiler may be in /opt, which is hidden below.
+mkdir pause
+printf '#include <unistd.h>\nint main(void) { for (;;) pause(); }\n' | gcc -static -O1 -x c -o pause/pause -
+
 # The kubelet and its plugins write to system directories, so mount empty ones over them. The kubelet also changes the kernel's
 # out-of-memory settings, unless they already have the values it expects.
 for place in /var/lib /var/log /run /etc/cni /opt; do mkdir -p "$place"; mount -t tmpfs none "$place"; done
@@ -64,9 +68,6 @@ state = "$PWD/containerd-state"
   conf_dir = "/etc/cni/net.d"
 END
 run containerd --config containerd.toml
-# The first process of each pod.
-mkdir pause
-printf '#include <unistd.h>\nint main(void) { for (;;) pause(); }\n' | gcc -static -O1 -x c -o pause/pause -
 printf 'FROM scratch\nCOPY pause /\nENTRYPOINT ["/pause"]\n' | docker build -q -f - -t minikv-pause:1 pause >/dev/null 2>&1
 version=$(sed -n 's/^appVersion: *"\?\([^"]*\)"\?$/\1/p' "$chart/Chart.yaml")
 docker tag minikv "minikv:$version"
