@@ -26,13 +26,9 @@ source "$here/../containers/polling.sh"
 SOON_SECONDS=120 SOON_INTERVAL=0.3
 run() { "$@" >"$(basename "$1").log" 2>&1 & }
 
-# The first process of each pod. The compiler may be in /opt, which is hidden below.
-mkdir pause
-printf '#include <unistd.h>\nint main(void) { for (;;) pause(); }\n' | gcc -static -O1 -x c -o pause/pause -
-
 # The kubelet and its plugins write to system directories, so mount empty ones over them. The kubelet also changes the kernel's
 # out-of-memory settings, unless they already have the values it expects.
-for place in /var/lib /var/log /run /etc/cni /opt; do mkdir -p "$place"; mount -t tmpfs none "$place"; done
+for place in /var/lib /var/log /run /etc/cni; do mkdir -p "$place"; mount -t tmpfs none "$place"; done
 for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
   kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
   echo "${setting#*=}" >"sysctl-$(basename "${setting%=*}")"
@@ -60,6 +56,8 @@ root = "$PWD/containerd"
 state = "$PWD/containerd-state"
 [grpc]
   address = "$PWD/containerd.sock"
+[plugins."io.containerd.internal.v1.opt"]
+  path = "$PWD/containerd-opt"
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "minikv-pause:1"
   restrict_oom_score_adj = true
@@ -68,6 +66,9 @@ state = "$PWD/containerd-state"
   conf_dir = "/etc/cni/net.d"
 END
 run containerd --config containerd.toml
+# The first process of each pod.
+mkdir pause
+printf '#include <unistd.h>\nint main(void) { for (;;) pause(); }\n' | gcc -static -O1 -x c -o pause/pause -
 printf 'FROM scratch\nCOPY pause /\nENTRYPOINT ["/pause"]\n' | docker build -q -f - -t minikv-pause:1 pause >/dev/null 2>&1
 version=$(sed -n 's/^appVersion: *"\?\([^"]*\)"\?$/\1/p' "$chart/Chart.yaml")
 docker tag minikv "minikv:$version"
