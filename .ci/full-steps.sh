@@ -19,7 +19,8 @@ step_earlier_releases() {
 step slow-simulations background 12 simulator
 step_slow_simulations() { MINIKV_FLIPS=40 MINIKV_MEMBER_SEEDS=20 MINIKV_SCALE_NODES=100 simulation_tests --include-ignored --skip drives::; }
 
-step drive-faults background 25 simulator
+# Needs 11 GB of memory, because two tests at a time keep their simulated disks there.
+step drive-faults background 35 simulator
 step_drive_faults() {
   MINIKV_PACK_CRASHES=all MINIKV_SNAPSHOT_SEEDS=200 MINIKV_DRIVE_SEEDS=1..3001 MINIKV_UNEQUAL_SEEDS=0..300 simulation_tests --include-ignored drives::
 }
@@ -79,7 +80,7 @@ step_checked_simulations() {
 }
 
 # In its own directory, so that the other steps never run a simulator with planted bugs.
-step planted-bugs background 16 simulator
+step planted-bugs background 45 simulator
 step_planted_bugs() {
   CARGO_TARGET_DIR+=/planted
   cargo clippy -p minikv-tests --bins --features planted --locked --quiet -- -D warnings
@@ -98,7 +99,7 @@ step_macos() { .ci/platforms macos; }
 step arm background 14
 step_arm() { .ci/platforms arm; }
 
-step fresh-clone foreground 35
+step fresh-clone foreground 40
 step_fresh_clone() { tests/scripts/fresh_clone.sh; }
 
 # These builds lock the target directory, so they would block the foreground steps from the background.
