@@ -24,7 +24,9 @@ impl DevCluster {
         let mut line = String::new();
         let mut output = BufReader::new(cluster.0.stdout.as_mut().unwrap());
         output.read_line(&mut line).unwrap();
-        assert!(line.contains(&format!(":{base_port} ")), "{line}");
+        let is_ready = line.contains(&format!(":{base_port} "));
+        let log = |node| std::fs::read_to_string(dir.join(format!("node-{node}.log")));
+        assert!(is_ready, "{line}{:#?}", [0, 1, 2].map(log));
         cluster
     }
 }
@@ -36,10 +38,10 @@ impl Drop for DevCluster {
     }
 }
 
-/// Below the ephemeral range, which other tests use.
+/// Above the range of `free_port` and below the ephemeral range, both of which other tests use.
 fn free_base_port(from: u16) -> u16 {
     let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let mut bases = (from..30_000).step_by(100);
+    let mut bases = (from..32_700).step_by(100);
     bases.find(|base| (*base..base + 30).all(is_free)).unwrap()
 }
 
@@ -56,7 +58,7 @@ fn dev_cluster_restarts_on_a_different_base_port() {
     let (first, last) = (dir.path().join("node-0"), dir.path().join("node-2"));
     let value = dir.path().join("value");
     std::fs::write(&value, "kept").unwrap();
-    let mut base_port = free_base_port(23_000);
+    let mut base_port = free_base_port(31_000);
     let cluster = DevCluster::start(dir.path(), base_port);
     run(&first, &["put", "key", value.to_str().unwrap()]);
     drop(cluster);
