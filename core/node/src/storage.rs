@@ -178,6 +178,9 @@ impl Storage {
             let is_hosted = |group| hosted.as_ref().is_none_or(|hosted| hosted.is_hosted(group));
             let mut fault = None;
             let mut unchecked = UncheckedItems::default();
+            // Before this position, only segments that were lost are scanned, and at every start.
+            // An earlier start may have indexed their dropped items, and ended before checking them.
+            let indexed = locations.complete().blob;
             let mut seen = |seen: minikv_storage::log::FoundItem| {
                 if !is_hosted(seen.item.group()) {
                     return;
@@ -189,8 +192,9 @@ impl Storage {
                     (Ok(_), LogItem::Frame { chunk, .. }) => {
                         unchecked.stages.insert((chunk.vshard, chunk.stage));
                     }
-                    (Ok(true), LogItem::Payload(payload))
-                        if seen.location.stream == Stream::Blob =>
+                    (Ok(is_new), LogItem::Payload(payload))
+                        if seen.location.stream == Stream::Blob
+                            && (is_new || seen.location.position < indexed) =>
                     {
                         unchecked.payloads.insert(payload);
                     }

@@ -82,7 +82,7 @@ pub struct LocalStore {
 pub struct UncheckedItems {
     /// Stages with frames.
     pub stages: BTreeSet<(VShard, StageId)>,
-    /// Payloads that were repaired or moved, and that were not in the location index.
+    /// Payloads of the blob stream that the location index lacked, or whose segment was lost.
     pub payloads: BTreeSet<PayloadId>,
 }
 

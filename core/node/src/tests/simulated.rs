@@ -482,6 +482,47 @@ fn unreferenced_payload_copy_is_not_kept() {
     });
 }
 
+/// Every start finds the dropped items of a truncated segment again. One start writes them to the
+/// location index, and is killed before it has checked them against the rows.
+#[test]
+fn dropped_payload_of_a_truncated_segment_is_not_kept() {
+    use crate::storage::Storage;
+    use minikv_base::env::disk::Open;
+    use minikv_cluster::store::stage_watch::StageWatches;
+    use minikv_storage::log::LogItem;
+
+    let payload = PayloadId {
+        group: GroupId(1),
+        index: 1,
+        term: 1,
+    };
+    let (disk, item) = (disk(9), LogItem::Payload(payload));
+    // Each run ends with a kill.
+    run(9, async {
+        let node = start(&disk).await;
+        let watch = Arc::new(StageWatches::default()).watch_payload(payload);
+        let written = node.store.write_payload(payload, value(1, 0, 900), &watch);
+        written.await.unwrap();
+        node.store.locations.remove(&item).unwrap();
+        let bucket = make_bucket(&node.kv(), "b").await;
+        put(&node.kv(), &bucket, "large", value(1, 1, 200_000)).await;
+        node.checkpoint_now().await.unwrap();
+    });
+    run(9, async {
+        let segment = Path::new("/data/log/blob-0000000001.seg");
+        let file = disk.env().disk.open(segment, Open::ReadWrite).unwrap();
+        file.set_len(128 << 10).unwrap();
+        let storage = Storage::open(&disk.env(), &options()).await.unwrap();
+        assert!(storage.store.locations.get(&item).unwrap().is_some());
+        storage.store.checkpoint_places().await.unwrap();
+    });
+    run(9, async {
+        let node = start(&disk).await;
+        clock::sleep(Duration::from_secs(5)).await;
+        assert_eq!(node.store.locations.get(&item).unwrap(), None);
+    });
+}
+
 /// The same block of the location index is damaged in both copies. Objects whose locations were in
 /// it are deleted, and the group still makes checkpoints. Otherwise its log would grow forever.
 #[test]
