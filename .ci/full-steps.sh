@@ -99,7 +99,7 @@ step_macos() { .ci/platforms macos; }
 step arm background 14
 step_arm() { .ci/platforms arm; }
 
-step fresh-clone foreground 40
+step fresh-clone foreground 60
 step_fresh_clone() { tests/scripts/fresh_clone.sh; }
 
 # These builds lock the target directory, so they would block the foreground steps from the background.
