@@ -971,7 +971,7 @@ pub fn records(data: &[u8]) {
 /// verified first, so only a bug, not disk corruption, could produce bad input here.
 pub fn rows(data: &[u8]) {
     use minikv_state::entry;
-    use minikv_storage::engine::{location_ledger, manifest};
+    use minikv_storage::engine::{location_ledger, location_unchecked::UncheckedItems, manifest};
     let bytes = Bytes::copy_from_slice(data);
     if let Ok(frame) = entry::decode(&bytes) {
         let payload = &data[frame.payload.start as usize..frame.payload.end as usize];
@@ -989,6 +989,10 @@ pub fn rows(data: &[u8]) {
                 .encode(),
             read.encode()
         );
+    }
+    if let Ok(read) = UncheckedItems::decode(data) {
+        let again = UncheckedItems::decode(&read.encode().unwrap_or_default());
+        assert_eq!(again.unwrap(), read);
     }
     if let Some(read) = location_ledger::LocationLedger::decode(data) {
         assert_eq!(

@@ -23,7 +23,7 @@ use minikv_cluster::group::leader_memory::LeaderMemory;
 use minikv_cluster::replica::peers::Peers;
 use minikv_cluster::replica::snapshot_receiver::SnapshotDir;
 use minikv_cluster::replica::{AppliedMark, CheckpointLimits, Replica};
-use minikv_cluster::store::{LocalStore, UncheckedItems};
+use minikv_cluster::store::LocalStore;
 use minikv_state::cluster_version::ClusterVersion;
 use minikv_storage::engine::block_cache::BlockCache;
 use minikv_storage::engine::budget::OverlayBudget;
@@ -176,30 +176,13 @@ impl Storage {
             // The log may still hold items of a group that has left this node.
             let hosted = HostedGroups::read(&*env.disk, dir).await?;
             let is_hosted = |group| hosted.as_ref().is_none_or(|hosted| hosted.is_hosted(group));
+            locations.mark_checked(|item| !is_hosted(item.group()));
             let mut fault = None;
-            let mut unchecked = UncheckedItems::default();
-            // Before this position, only segments that were lost are scanned, and at every start.
-            // An earlier start may have indexed their dropped items, and ended before checking them.
-            let indexed = locations.complete().blob;
             let mut seen = |seen: minikv_storage::log::FoundItem| {
-                if !is_hosted(seen.item.group()) {
-                    return;
-                }
-                match (
-                    locations.insert_recovered(&seen.item, seen.location),
-                    seen.item,
-                ) {
-                    (Ok(_), LogItem::Frame { chunk, .. }) => {
-                        unchecked.stages.insert((chunk.vshard, chunk.stage));
-                    }
-                    (Ok(is_new), LogItem::Payload(payload))
-                        if seen.location.stream == Stream::Blob
-                            && (is_new || seen.location.position < indexed) =>
-                    {
-                        unchecked.payloads.insert(payload);
-                    }
-                    (Ok(_), LogItem::Payload(_)) => {}
-                    (Err(error), _) => _ = fault.get_or_insert(error),
+                if is_hosted(seen.item.group())
+                    && let Err(error) = locations.insert_recovered(&seen.item, seen.location)
+                {
+                    fault.get_or_insert(error);
                 }
             };
             let log_options = LogOptions {
@@ -228,7 +211,6 @@ impl Storage {
                 return Err(StartError::state("places")(error));
             }
             let store = Arc::new(LocalStore::new(log.clone(), locations));
-            store.note_recovered(unchecked);
             for lost in &recovered.lost {
                 store.damage.note_segment(lost, true);
             }

@@ -44,7 +44,7 @@ use crate::group::Group;
 use crate::store::frames::{ChunkLayout, FramePart};
 use crate::store::repair_queue::{Missing, ReferencedData};
 use crate::store::stage_watch::StageWatch;
-use crate::store::{ReadItemError, UncheckedItems, WriteFrameError, items_of, log_failed};
+use crate::store::{ReadItemError, WriteFrameError, items_of, log_failed};
 
 /// The minimum interval between rounds when nothing new is queued.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -550,26 +550,37 @@ async fn judge_recovered(group: &Group) -> Result<(), EngineError> {
     if group.has_unreadable_rows() {
         return Ok(());
     }
-    let recovered = replica.store.take_recovered(group.id, replica.applied());
-    if recovered.stages.is_empty() && recovered.payloads.is_empty() {
-        return Ok(());
+    let (locations, applied) = (&replica.store.locations, replica.applied());
+    // The rows know nothing about the data of later entries.
+    let recovered = locations.unchecked(|item| {
+        let entry = match item {
+            LogItem::Payload(payload) => payload.index,
+            LogItem::Frame { chunk, .. } => chunk.stage.index,
+        };
+        item.group() == group.id && entry <= applied
+    });
+    if !recovered.is_empty() {
+        forget_unnamed(group, &recovered).await?;
+        locations.mark_checked(|item| recovered.contains(item));
     }
-    let judged = forget_unnamed(group, &recovered).await;
-    if judged.is_err() {
-        replica.store.note_recovered(recovered);
-    }
-    judged
+    Ok(())
 }
 
-async fn forget_unnamed(group: &Group, recovered: &UncheckedItems) -> Result<(), EngineError> {
+async fn forget_unnamed(group: &Group, recovered: &BTreeSet<LogItem>) -> Result<(), EngineError> {
     let replica = &group.replica;
     // Use one view for all shards, because a payload may move between keys meanwhile. Data that is
     // unreferenced in this view stays so in later ones.
     let view: Arc<dyn View> = replica.view().into();
-    let mut payloads = recovered.payloads.clone();
+    let mut payloads = BTreeSet::new();
     let mut by_vshard: BTreeMap<VShard, BTreeSet<StageId>> = BTreeMap::new();
-    for (vshard, stage) in &recovered.stages {
-        by_vshard.entry(*vshard).or_default().insert(*stage);
+    for item in recovered {
+        match item {
+            LogItem::Payload(payload) => payloads.insert(*payload),
+            LogItem::Frame { chunk, .. } => by_vshard
+                .entry(chunk.vshard)
+                .or_default()
+                .insert(chunk.stage),
+        };
     }
     if !payloads.is_empty() {
         // Any key may reference a payload.

@@ -15,7 +15,6 @@
 //! a replica is complete (`search`), stages that end while data is arriving (`stage_watch`),
 //! splitting a body into frames (`frames`).
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -23,7 +22,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use minikv_base::ids::{ChunkId, GroupId, PayloadId, StageId, VShard};
+use minikv_base::ids::{ChunkId, GroupId, PayloadId};
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
 use minikv_state::apply::Dropped;
@@ -33,7 +32,7 @@ use minikv_storage::engine::{EngineError, unreadable};
 use minikv_storage::log::{
     Frame, Hold, Log, LogError, LogItem, LogLocation, OverlayLoan, ReadError, Stream, WrittenItems,
 };
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 
 use self::damage::DamageNotes;
 use self::frames::{ChunkLayout, FrameIndex, FramePart};
@@ -67,23 +66,10 @@ pub struct LocalStore {
     /// recorded yet. The references are weak: the groups hold this store, and a cycle would keep a
     /// stopped node from being freed.
     groups: RwLock<Vec<Weak<dyn AppliedIndex>>>,
-    /// Items that recovery found in the log and that have not yet been checked against their
-    /// group's state.
-    recovered: Mutex<UncheckedItems>,
     /// Number of large object bodies being received.
     pub(super) arriving: AtomicUsize,
     /// The free space that uploads of large objects must leave.
     pub(super) kept_from_frames: AtomicU64,
-}
-
-/// Items that recovery found in the log and that might be unreferenced. A crash can occur after an
-/// item is written and before it is removed from the index.
-#[derive(Default)]
-pub struct UncheckedItems {
-    /// Stages with frames.
-    pub stages: BTreeSet<(VShard, StageId)>,
-    /// Payloads of the blob stream that the location index lacked, or whose segment was lost.
-    pub payloads: BTreeSet<PayloadId>,
 }
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -133,7 +119,6 @@ impl LocalStore {
             creating_snapshot_dir: tokio::sync::Mutex::new(()),
             index_catalog: index_catalog::IndexCatalog::new(),
             groups: RwLock::default(),
-            recovered: Mutex::default(),
             arriving: AtomicUsize::new(0),
             kept_from_frames: AtomicU64::new(0),
         }
@@ -195,28 +180,6 @@ impl LocalStore {
             self.damage.forget(one);
         }
         Ok(())
-    }
-
-    /// Keeps the items that recovery found in the log until `take_recovered`.
-    pub fn note_recovered(&self, mut found: UncheckedItems) {
-        let mut recovered = self.recovered.lock();
-        recovered.stages.append(&mut found.stages);
-        recovered.payloads.append(&mut found.payloads);
-    }
-
-    /// Takes a group's recovered items from entries up to `applied`, the only ones that its state
-    /// can know about.
-    pub(crate) fn take_recovered(&self, group: GroupId, applied: u64) -> UncheckedItems {
-        let mut recovered = self.recovered.lock();
-        let stages = recovered.stages.extract_if(.., |(_, stage)| {
-            stage.group == group && stage.index <= applied
-        });
-        let stages = stages.collect();
-        let payloads = recovered
-            .payloads
-            .extract_if(.., |id| id.group == group && id.index <= applied);
-        let payloads = payloads.collect();
-        UncheckedItems { stages, payloads }
     }
 
     // ---- writing ----

@@ -16,7 +16,7 @@ use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::task;
 use minikv_base::types::KvError;
 use minikv_cluster::group::{MemberStatus, checkpoint};
-use minikv_cluster::store::{UncheckedItems, log_failed};
+use minikv_cluster::store::log_failed;
 use minikv_storage::engine::unreadable;
 use minikv_storage::log::{LogItem, LogLocation, SegmentFault, Stream};
 
@@ -153,16 +153,9 @@ impl Node {
     /// crash, the index may still list an item that no row needs and no other replica has. Such an
     /// item would keep the loss reported.
     fn forget_if_unreferenced(&self, items: &[(LogItem, LogLocation)]) {
-        let mut unchecked = UncheckedItems::default();
         for (item, _) in items {
-            match item {
-                LogItem::Frame { chunk, .. } => {
-                    unchecked.stages.insert((chunk.vshard, chunk.stage))
-                }
-                LogItem::Payload(payload) => unchecked.payloads.insert(*payload),
-            };
+            self.store.locations.mark_unchecked(*item);
         }
-        self.store.note_recovered(unchecked);
     }
 
     async fn list_next_batch(&self, pass: &mut Pass) -> Result<(), KvError> {

@@ -482,6 +482,69 @@ fn unreferenced_payload_copy_is_not_kept() {
     });
 }
 
+/// A payload and a frame are dropped while they are being written, and the node is killed. The next start
+/// writes them to the location index, and is killed before it has checked them against the rows.
+#[test]
+fn unreferenced_items_are_dropped_after_two_kills() {
+    use crate::storage::Storage;
+    use minikv_base::ids::{ChunkId, StageId, VShard};
+    use minikv_storage::log::{Frame, LogItem};
+
+    let (group, index) = (GroupId(1), 1);
+    let payload = PayloadId {
+        group,
+        index,
+        term: 1,
+    };
+    let chunk = ChunkId {
+        vshard: VShard(0),
+        stage: StageId {
+            group,
+            incarnation: 0,
+            index,
+        },
+        ordinal: 2,
+    };
+    let items = [
+        LogItem::Payload(payload),
+        LogItem::Frame { chunk, frame: 1 },
+    ];
+    let disk = disk(9);
+    // Each run ends with a kill.
+    let bucket = run(9, async {
+        let node = start(&disk).await;
+        let bucket = make_bucket(&node.kv(), "b").await;
+        put(&node.kv(), &bucket, "large", value(1, 1, 200_000)).await;
+        let bytes = value(1, 0, 900);
+        let written = node.log.append_payloads(vec![(payload, bytes.clone())]);
+        written.await.unwrap();
+        let written = node.log.append_frames(vec![Frame {
+            chunk,
+            frame: 1,
+            bytes,
+        }]);
+        written.await.unwrap();
+        bucket
+    });
+    run(9, async {
+        let storage = Storage::open(&disk.env(), &options()).await.unwrap();
+        for item in &items {
+            assert!(storage.store.locations.get(item).unwrap().is_some());
+        }
+        storage.store.checkpoint_places().await.unwrap();
+    });
+    run(9, async {
+        let node = start(&disk).await;
+        clock::sleep(Duration::from_secs(5)).await;
+        let locations = items.map(|item| node.store.locations.get(&item).unwrap());
+        assert_eq!(locations, [None, None]);
+        assert_eq!(
+            get(&node.kv(), &bucket, "large").await,
+            value(1, 1, 200_000)
+        );
+    });
+}
+
 /// Every start finds the dropped items of a truncated segment again. One start writes them to the
 /// location index, and is killed before it has checked them against the rows.
 #[test]

@@ -15,12 +15,14 @@
 //! * a location changes only from the expected value (`replace_if`), so a dropped item stays
 //!   dropped;
 //! * an item dropped before a checkpoint stays dropped when recovery finds it in the log
-//!   (`location_ledger`).
+//!   (`location_ledger`);
+//! * a recovered item stays on the list of unchecked items in every checkpoint until `mark_checked`
+//!   (`location_unchecked`).
 //!
 //! Elsewhere: when to remove (`replica`), what to compact (`log`), the order of checkpoints
 //! (`BeforeDurable`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
@@ -33,6 +35,7 @@ use super::budget::{BudgetShare, OverlayBudget};
 use super::damage::{DamagedFile, RepairedFile, damaged};
 use super::location_key::LocationKey;
 use super::location_ledger::{LiveBytes, LocationLedger};
+use super::location_unchecked::UncheckedItems;
 use super::manifest::{CURRENT, StoreKind};
 use super::merge::Merger;
 use super::repair::ScrubPosition;
@@ -93,6 +96,7 @@ pub(super) struct LocationIndexState {
     ledger: LocationLedger,
     /// The ledger of the durable checkpoint.
     durable: LocationLedger,
+    unchecked: UncheckedItems,
     /// Items dropped from each segment since the index was opened.
     dropped: BTreeMap<(Stream, u32), LiveBytes>,
     /// Bytes of the blob records that were recorded since the durable checkpoint began. Recovery would scan them.
@@ -141,9 +145,11 @@ impl LocationIndex {
                 )
             })?,
         };
+        let unchecked = set.manifest().applied.as_deref().unwrap_or_default();
         let table = LocationIndexState {
             durable: ledger.clone(),
             ledger,
+            unchecked: UncheckedItems::decode(unchecked)?,
             ..LocationIndexState::default()
         };
         Ok(LocationIndex(Arc::new(Inner {
@@ -182,16 +188,38 @@ impl LocationIndex {
     }
 
     /// Like `insert`, for an item that recovery found in the log. An item dropped before the
-    /// index's checkpoint stays dropped. Returns whether the item was newly added.
+    /// index's checkpoint stays dropped. One that may have been dropped since is marked as unchecked.
     pub fn insert_recovered(
         &self,
         item: &LogItem,
         location: LogLocation,
-    ) -> Result<bool, EngineError> {
-        if self.0.table.read().ledger.is_void(location) {
-            return Ok(false);
+    ) -> Result<(), EngineError> {
+        let is_void = self.0.table.read().ledger.is_void(location);
+        let is_new = !is_void && self.insert(item, location)?.is_none();
+        // A payload in the meta stream is part of an entry, and replay drops it again.
+        if matches!(item, LogItem::Frame { .. }) || (is_new && location.stream == Stream::Blob) {
+            self.mark_unchecked(*item);
         }
-        self.insert(item, location).map(|before| before.is_none())
+        Ok(())
+    }
+
+    /// Asks the item's group to check whether a row references it.
+    pub fn mark_unchecked(&self, item: LogItem) {
+        self.0.table.write().unchecked.insert(item);
+    }
+
+    /// The unchecked items that `wanted` accepts. A frame stands for its whole stage.
+    pub fn unchecked(&self, wanted: impl FnMut(&LogItem) -> bool) -> BTreeSet<LogItem> {
+        let table = self.0.table.read();
+        table.unchecked.iter().copied().filter(wanted).collect()
+    }
+
+    /// Takes items off the list. Remove the unreferenced ones first, so that no checkpoint keeps them unlisted.
+    pub fn mark_checked(&self, is_checked: impl Fn(&LogItem) -> bool) {
+        let mut table = self.0.table.write();
+        if table.unchecked.remove_where(is_checked) {
+            table.changes += 1;
+        }
     }
 
     /// Removes an item, and returns its previous location.
@@ -417,7 +445,7 @@ impl LocationIndex {
     /// An upper estimate of the size of the SSTable and manifest that a checkpoint writes.
     pub fn checkpoint_bytes(&self) -> u64 {
         let table = self.0.table.read();
-        (table.bytes() + table.ledger.encoded_len()) as u64
+        (table.bytes() + table.ledger.encoded_len() + table.unchecked.encoded_len()) as u64
     }
 
     pub fn store(&self) -> &Arc<SstableStore> {
@@ -538,7 +566,7 @@ impl Inner {
         }
         // Freeze only now, so that this checkpoint covers all callers that waited for the previous
         // one.
-        let (layers, ledger, changes, blob_bytes) = {
+        let (layers, ledger, unchecked, changes, blob_bytes) = {
             let mut table = self.table.write();
             if !table.newest.is_empty() {
                 let rows = std::mem::take(&mut table.newest);
@@ -547,6 +575,7 @@ impl Inner {
             (
                 table.frozen.clone(),
                 table.ledger.clone(),
+                table.unchecked.encode(),
                 table.changes,
                 table.new_blob_bytes,
             )
@@ -572,6 +601,7 @@ impl Inner {
         let change = |manifest: &mut super::manifest::EngineManifest| {
             manifest.sstables.splice(0..0, sstable);
             manifest.extra = extra;
+            manifest.applied = unchecked;
         };
         self.store.switch(change, SstableStore::publish).await?;
         *covered = changes;

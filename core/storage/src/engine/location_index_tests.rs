@@ -449,6 +449,37 @@ fn record_written_over_a_lost_void_record_is_recovered() {
     });
 }
 
+#[test]
+fn recovered_items_stay_unchecked_across_restarts_until_they_are_checked() {
+    sim::run(1, async {
+        let disk = new_disk();
+        let locations = open(&disk, true).await;
+        let at = |offset| location(Stream::Blob, 1, offset);
+        locations.insert(&payload(1), at(100)).unwrap();
+        for (item, there) in [
+            (payload(1), at(200)),
+            (payload(2), at(300)),
+            (payload(3), location(Stream::Meta, 1, 100)),
+            (frame(4, 1, 2), at(400)),
+            (frame(4, 1, 3), at(500)),
+        ] {
+            locations.insert_recovered(&item, there).unwrap();
+        }
+        locations.checkpoint(complete(70, 50)).await.unwrap();
+
+        let disk = disk.after_power_cut(&PowerCut::None);
+        let again = open(&disk, true).await;
+        let unchecked = BTreeSet::from([payload(2), frame(4, 0, 0)]);
+        assert_eq!(again.unchecked(|_| true), unchecked);
+        again.mark_checked(|item| *item == payload(2));
+        again.checkpoint(complete(70, 50)).await.unwrap();
+
+        let again = open(&disk.after_power_cut(&PowerCut::None), true).await;
+        assert_eq!(again.unchecked(|_| true), BTreeSet::from([frame(4, 0, 0)]));
+        assert_eq!(again.get(&payload(2)).unwrap(), Some(at(300)));
+    });
+}
+
 /// The other change runs inside the disk's read, and would deadlock if a lock were held.
 #[test]
 fn change_that_reads_the_disk_blocks_no_other_and_sees_its_result() {

@@ -58,6 +58,7 @@ pub struct EngineManifest {
     pub generation: u64,
     /// The number of the next SSTable.
     pub next_sstable: u64,
+    /// For the location index, which applies no entries: its encoded `UncheckedItems`.
     pub applied: Option<Bytes>,
     /// See the module `digest`.
     pub digest: u128,

@@ -47,6 +47,7 @@ mod location_index_tests;
 pub mod location_key;
 pub mod location_ledger;
 mod location_scan;
+pub mod location_unchecked;
 pub mod manifest;
 pub mod memory;
 pub mod memtable;
