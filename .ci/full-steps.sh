@@ -119,9 +119,12 @@ step_rocksdb() {
   ROCKSDB_LIB_DIR=$library LD_LIBRARY_PATH=$library tests/scripts/rocksdb.sh
 }
 
-# The slow tests of processes again, with debug assertions and overflow checks.
-step checked-processes foreground 10
-step_checked_processes() { cargo test --workspace --locked --test integration -- --ignored --test-threads 2; }
+# The tests of processes again, with debug assertions and overflow checks.
+step checked-processes foreground 22
+step_checked_processes() {
+  cargo test --workspace --locked --test integration
+  cargo test --workspace --locked --test integration -- --ignored --test-threads 2
+}
 
 step backup-faults foreground 18 release
 step_backup_faults() { MINIKV_BACKUP_FAULTS=all process_tests --ignored --test-threads 2 backup_destinations::after_any_fault; }

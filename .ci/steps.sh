@@ -187,8 +187,9 @@ step_storage() {
 step slow-process-tests foreground 6 release
 step_slow_process_tests() { process_tests --ignored --test-threads 4; }
 
-step tests foreground 6 test-build
-step_tests() { cargo test --workspace --locked; }
+# With the optimized server, which saves much of the step's CPU time. `checked-processes` uses the unoptimized one.
+step tests foreground 6 test-build release
+step_tests() { MINIKV_BINARY=$minikv cargo test --workspace --locked; }
 
 step unassigned-tests foreground 1 test-build
 step_unassigned_tests() { source .ci/unassigned-tests.sh; }
