@@ -990,7 +990,7 @@ pub fn rows(data: &[u8]) {
             read.encode()
         );
     }
-    if let Ok(read) = UncheckedItems::decode(data) {
+    if let Some(read) = UncheckedItems::decode(data) {
         let again = UncheckedItems::decode(&read.encode().unwrap_or_default());
         assert_eq!(again.unwrap(), read);
     }

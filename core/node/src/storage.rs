@@ -176,7 +176,6 @@ impl Storage {
             // The log may still hold items of a group that has left this node.
             let hosted = HostedGroups::read(&*env.disk, dir).await?;
             let is_hosted = |group| hosted.as_ref().is_none_or(|hosted| hosted.is_hosted(group));
-            locations.mark_checked(|item| !is_hosted(item.group()));
             let mut fault = None;
             let mut seen = |seen: minikv_storage::log::FoundItem| {
                 if is_hosted(seen.item.group())

@@ -617,8 +617,9 @@ async fn forget_unnamed(group: &Group, recovered: &BTreeSet<LogItem>) -> Result<
         let stages = stages.into_iter();
         stages.map(move |stage| Dropped::Stage(vshard, stage))
     });
-    let dropped: Vec<Dropped> = dropped.chain(payloads).collect();
-    replica.store.forget(dropped.iter())
+    dropped
+        .chain(payloads)
+        .try_for_each(|dropped| replica.forget_now(&dropped))
 }
 
 /// For a planted bug: uses the damaged copy as the repaired one.

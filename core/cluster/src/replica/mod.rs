@@ -347,28 +347,34 @@ impl Replica {
         self.forget_until(None)
     }
 
+    /// Removes the locations of unreferenced data.
+    pub(crate) fn forget_now(&self, dropped: &Dropped) -> Result<(), EngineError> {
+        let one = std::iter::once(dropped);
+        match self.store.forget(one.clone()) {
+            Ok(()) => {}
+            // The location is unreadable, so its space cannot be reclaimed. Checkpoints and repairs
+            // must continue anyway.
+            Err(error) if error.is_damage() => {
+                let dropped = match dropped {
+                    Dropped::Payload(payload) => LogItem::Payload(*payload).to_string(),
+                    Dropped::Chunks(run) => format!("chunks of {}", run.stage),
+                    Dropped::Stage(_, stage) => stage.to_string(),
+                };
+                tracing::warn!(group = %self.id, %dropped, %error, "cannot reclaim the space of deleted data");
+            }
+            Err(error) => return Err(error),
+        }
+        self.repair_queue.forget(one);
+        Ok(())
+    }
+
     fn forget_until(&self, due: Option<Instant>) -> Result<(), EngineError> {
         // An item leaves the queue only after its locations are gone: a checkpoint that finds the
         // queue empty relies on that.
         let mut queue = self.to_forget.lock();
         let due = due.unwrap_or_else(clock::now);
         while let Some((_, dropped)) = queue.front().filter(|(at, _)| *at <= due) {
-            let one = std::iter::once(dropped);
-            match self.store.forget(one.clone()) {
-                Ok(()) => {}
-                // The location is unreadable, so its space cannot be reclaimed. Checkpoints must
-                // continue anyway, or the log would grow forever.
-                Err(error) if error.is_damage() => {
-                    let dropped = match dropped {
-                        Dropped::Payload(payload) => LogItem::Payload(*payload).to_string(),
-                        Dropped::Chunks(run) => format!("chunks of {}", run.stage),
-                        Dropped::Stage(_, stage) => stage.to_string(),
-                    };
-                    tracing::warn!(group = %self.id, %dropped, %error, "cannot reclaim the space of deleted data");
-                }
-                Err(error) => return Err(error),
-            }
-            self.repair_queue.forget(one);
+            self.forget_now(dropped)?;
             queue.pop_front();
             // Yield the lock: applying entries needs it, and must not wait until all locations of a
             // bulk release are removed.

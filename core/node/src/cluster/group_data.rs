@@ -43,6 +43,7 @@ pub(crate) async fn delete(
         }
         task::yield_now().await;
     }
+    locations.mark_checked(|item| item.group() == id);
     // Checkpoint before the log drops its entries: a location that reappeared afterward would stay
     // forever.
     let written = storage.store.checkpoint_places().await;

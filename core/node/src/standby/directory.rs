@@ -81,8 +81,6 @@ impl Standby {
         marker::write(disk, dir, &marker).await?;
         make_inner_directories(disk, dir).await?;
         let storage = Storage::open(env, &options).await?;
-        // No group runs here to check them. The standby finds its own garbage (`references`).
-        storage.store.locations.mark_checked(|_| true);
         let index = storage
             .open_rows(dir.join(references::DIR), if_missing(&marker))
             .await?;

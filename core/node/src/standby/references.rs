@@ -180,6 +180,7 @@ impl Standby {
             self.end_page().await?;
             page = locations.items(page.last(), PAGE)?;
         }
+        locations.mark_checked(|_| true);
         Ok(freed)
     }
 }

@@ -514,7 +514,6 @@ fn unreferenced_items_are_dropped_after_two_kills() {
     let bucket = run(9, async {
         let node = start(&disk).await;
         let bucket = make_bucket(&node.kv(), "b").await;
-        put(&node.kv(), &bucket, "large", value(1, 1, 200_000)).await;
         let bytes = value(1, 0, 900);
         let written = node.log.append_payloads(vec![(payload, bytes.clone())]);
         written.await.unwrap();
@@ -524,6 +523,7 @@ fn unreferenced_items_are_dropped_after_two_kills() {
             bytes,
         }]);
         written.await.unwrap();
+        put(&node.kv(), &bucket, "large", value(1, 1, 200_000)).await;
         bucket
     });
     run(9, async {
@@ -538,6 +538,7 @@ fn unreferenced_items_are_dropped_after_two_kills() {
         clock::sleep(Duration::from_secs(5)).await;
         let locations = items.map(|item| node.store.locations.get(&item).unwrap());
         assert_eq!(locations, [None, None]);
+        assert_eq!(node.store.locations.unchecked(|_| true), [].into());
         assert_eq!(
             get(&node.kv(), &bucket, "large").await,
             value(1, 1, 200_000)
@@ -600,6 +601,7 @@ fn checkpoints_continue_when_locations_are_lost() {
         for n in 0..600 {
             put(&kv, &bucket, &key(n), value(n, 0, 50)).await;
         }
+        let items = node.store.locations.items(None, usize::MAX).unwrap();
         node.checkpoint_now().await.unwrap();
         node.shutdown(Duration::from_secs(5)).await;
         let files = disk.env().disk.list(Path::new("/data/places")).unwrap();
@@ -624,6 +626,17 @@ fn checkpoints_continue_when_locations_are_lost() {
         }
         let damage = node.status().await.damage;
         assert!(!damage.is_empty(), "the damage is reported");
+
+        // Repairs wait for the check of unchecked items, so that must end too.
+        clock::sleep(Duration::from_secs(5)).await;
+        for item in items {
+            node.store.locations.mark_unchecked(item);
+        }
+        node.store.checkpoint_places().await.unwrap();
+        node.shutdown(Duration::from_secs(5)).await;
+        let node = start(&disk).await;
+        clock::sleep(Duration::from_secs(5)).await;
+        assert_eq!(node.store.locations.unchecked(|_| true).len(), 0);
         node.shutdown(Duration::from_secs(5)).await;
     });
 }

@@ -146,10 +146,16 @@ impl LocationIndex {
             })?,
         };
         let unchecked = set.manifest().applied.as_deref().unwrap_or_default();
+        let unchecked = UncheckedItems::decode(unchecked).ok_or_else(|| {
+            damaged(
+                CURRENT,
+                "the list of unchecked items in its manifest is invalid",
+            )
+        })?;
         let table = LocationIndexState {
             durable: ledger.clone(),
             ledger,
-            unchecked: UncheckedItems::decode(unchecked)?,
+            unchecked,
             ..LocationIndexState::default()
         };
         Ok(LocationIndex(Arc::new(Inner {
@@ -205,7 +211,9 @@ impl LocationIndex {
 
     /// Asks the item's group to check whether a row references it.
     pub fn mark_unchecked(&self, item: LogItem) {
-        self.0.table.write().unchecked.insert(item);
+        let mut table = self.0.table.write();
+        table.unchecked.insert(item);
+        table.changes += 1;
     }
 
     /// The unchecked items that `wanted` accepts. A frame stands for its whole stage.

@@ -1,7 +1,8 @@
 //! Items of the location index that might be unreferenced, until their groups have checked them.
 //!
 //! A crash can occur after an item is written and before it is removed from the index. Recovery then
-//! indexes it again, although no later entry will drop it.
+//! indexes it again, although no later entry will drop it. Items of a lost segment that no other replica
+//! can supply are listed too.
 //!
 //! The index's manifest stores the list as a sequence of `LocationKey`s, in the field of the applied mark.
 //!
@@ -12,7 +13,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use minikv_base::ids::ChunkId;
 
-use super::EngineError;
 use super::location_key::LocationKey;
 use crate::log::LogItem;
 
@@ -57,14 +57,15 @@ impl UncheckedItems {
         (!out.is_empty()).then(|| out.into())
     }
 
-    pub fn decode(mut bytes: &[u8]) -> Result<UncheckedItems, EngineError> {
+    /// Returns `None` if the bytes are not a valid list.
+    pub fn decode(mut bytes: &[u8]) -> Option<UncheckedItems> {
         let mut items = UncheckedItems::default();
         while !bytes.is_empty() {
-            let key = LocationKey::read_prefix(bytes)?;
-            items.insert(key.item()?);
+            let key = LocationKey::read_prefix(bytes).ok()?;
+            items.insert(key.item().ok()?);
             bytes = &bytes[key.bytes().len()..];
         }
-        Ok(items)
+        Some(items)
     }
 }
 
@@ -103,6 +104,6 @@ mod tests {
         .concat();
         assert_eq!(items.encode().unwrap(), golden);
         assert_eq!(UncheckedItems::decode(&golden).unwrap(), items);
-        assert!(UncheckedItems::decode(&golden[..golden.len() - 1]).is_err());
+        assert_eq!(UncheckedItems::decode(&golden[..golden.len() - 1]), None);
     }
 }
