@@ -248,8 +248,16 @@ fn packs_survive_all_faults() {
 #[test]
 #[ignore = "slow"]
 fn single_node_reports_a_misdirected_read() {
-    let seed = ["--seeds=1", "--from=900062", "--nodes=1", "--drives=6"];
-    let said = trace_of_swarm(&seed);
+    let said = simulate(&[
+        "--seeds=1",
+        "--from=17",
+        "--nodes=1",
+        "--drives=6",
+        "--faults=misdirected",
+        "--clients=objects",
+        "--storm=8",
+        "--trace",
+    ]);
     assert!(said.contains("Read: damaged: frame"), "{said}");
 }
 
@@ -257,21 +265,33 @@ fn single_node_reports_a_misdirected_read() {
 #[test]
 #[ignore = "slow"]
 fn node_is_drained_after_its_scheme_is_narrowed() {
-    let seed = ["--seeds=1", "--from=900077", "--nodes=3", "--drives=2"];
-    let said = trace_of_swarm(&seed);
+    let said = simulate(&[
+        "--seeds=1",
+        "--from=1044",
+        "--nodes=3",
+        "--drives=2",
+        "--faults=membership",
+        "--clients=locks",
+        "--storm=40",
+        "--trace",
+    ]);
     assert!(said.contains("reset the scheme through"), "{said}");
 }
 
 #[test]
 #[ignore = "slow"]
 fn growing_cluster_loses_only_disks_that_it_can_spare() {
-    for (seed, spared) in [
-        ("--from=16411810", "a group may lack replicas"),
-        ("--from=16411826", "the sole founder keeps its disk"),
-    ] {
-        let said = trace_of_swarm(&["--seeds=1", seed, "--nodes=1", "--drives=6"]);
-        assert!(said.contains(spared), "{said}");
-    }
+    let said = trace_of_swarm(&["--seeds=1", "--from=16411810", "--nodes=1", "--drives=6"]);
+    assert!(said.contains("a group may lack replicas"), "{said}");
+    let said = simulate(&[
+        "--seeds=1",
+        "--from=3",
+        "--nodes=1",
+        "--faults=membership,wipe",
+        "--clients=objects",
+        "--trace",
+    ]);
+    assert!(said.contains("the sole founder keeps its disk"), "{said}");
 }
 
 #[test]
@@ -291,7 +311,7 @@ fn growing_cluster_has_only_one_wrong_clock() {
 fn download_of_a_deleted_object_ends_with_its_last_replica() {
     let said = simulate(&[
         "--seeds=1",
-        "--from=32",
+        "--from=3",
         "--nodes=1",
         "--faults=membership,eio,isolate",
         "--clients=objects,downloads",
