@@ -250,7 +250,7 @@ fn packs_survive_all_faults() {
 fn single_node_reports_a_misdirected_read() {
     let said = simulate(&[
         "--seeds=1",
-        "--from=17",
+        "--from=18",
         "--nodes=1",
         "--drives=6",
         "--faults=misdirected",
